@@ -118,8 +118,19 @@ impl Coordinator {
     pub fn start(env: Env, config: CoordinatorConfig) -> BoxFuture<'static, Result<Self, CoordinatorError>> {
         Box::pin(async move {
             config.check().map_err(CoordinatorError::Config)?;
-            let CoordinatorConfig { cluster, name, data_dir, listen, http, peers, identity, lease_ms, timing, link } =
-                config;
+            let CoordinatorConfig {
+                rules_newest,
+                cluster,
+                name,
+                data_dir,
+                listen,
+                http,
+                peers,
+                identity,
+                lease_ms,
+                timing,
+                link,
+            } = config;
             let endpoint = Endpoint::bind(&env, listen, identity, link)?;
             let listener = endpoint.listen(&[(Alpn::Control, RoleSet::ALL)])?;
             let addr = endpoint.local_addr().map_err(|e| CoordinatorError::Config(e.to_string()))?;
@@ -129,6 +140,7 @@ impl Coordinator {
             let opened = env.run_blocking(move || Store::open(&disk, &data_dir, &owner, new_id)).await?;
             let transport = Arc::new(LinkTransport::start(&env, &endpoint, &name, &peers));
             let group = Arc::new(Group::start(&env, &cluster, &name, &peers, timing, opened, transport).await?);
+            group.hold_rules(rules_newest);
             let leases = Arc::new(Leases::default());
             let metrics = Arc::new(Metrics::new().map_err(|e| CoordinatorError::Config(e.to_string()))?);
             metrics.endpoint.get_or_init(|| endpoint.monitor());
@@ -236,7 +248,7 @@ async fn serve(connection: Connection, service: Arc<Service>) {
     let key = connection.peer_key().map(str::to_owned);
     let tenancy = peer.tenancy().clone();
     let scope = Scope { tenant: tenancy.tenant().to_owned(), sets: tenancy.sets, topics: tenancy.topics };
-    let claims = Claims { scope, is_for_all: tenancy.is_for_all };
+    let claims = Claims { scope, is_for_all: tenancy.is_for_all, issued_ms: connection.peer_issued_ms() };
     let caller = Arc::new(Caller { role, name: peer.full_name(), key, claims });
     let (env, revoked) = (service.env.clone(), Arc::new(Notify::new()));
     let refused = revoked.clone();

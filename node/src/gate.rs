@@ -69,7 +69,8 @@ pub(crate) fn credential(connection: &Connection) -> Credential {
 pub(crate) fn scope_in(connection: &Connection, tenant: &str) -> Option<Scope> {
     let tenancy = connection.peer().tenancy().clone();
     let scope = Scope { tenant: tenancy.tenant().to_owned(), sets: tenancy.sets, topics: tenancy.topics };
-    Claims { scope, is_for_all: tenancy.is_for_all }.scope_in(credential(connection).holder.role, tenant)
+    let claims = Claims { scope, is_for_all: tenancy.is_for_all, issued_ms: connection.peer_issued_ms() };
+    claims.scope_in(credential(connection).holder.role, tenant)
 }
 
 impl Gate {
@@ -119,8 +120,9 @@ impl Gate {
         self.refusals().note(Refused { target: target.to_owned(), ..refused }.clipped());
     }
 
-    pub(crate) fn is_revoked(&self, credential: &Credential) -> bool {
-        self.view.borrow().as_ref().is_some_and(|view| view.is_revoked(credential))
+    /// Why the certificate at the other end is refused: it is revoked, or of a deleted tenant.
+    pub(crate) fn refusal(&self, connection: &Connection) -> Option<String> {
+        self.view.borrow().as_ref()?.refusal(&credential(connection), connection.peer_issued_ms())
     }
 
     /// Completes once the node knows which certificates are revoked.
@@ -129,10 +131,16 @@ impl Gate {
         let _ = self.view.subscribe().wait_for(Option::is_some).await;
     }
 
-    /// Completes once the certificate is revoked.
-    pub(crate) async fn revoked(&self, credential: &Credential) {
+    /// Completes with the [refusal](Self::refusal), once there is one.
+    pub(crate) async fn refused(&self, connection: &Connection) -> String {
         let mut views = self.view.subscribe();
-        let _ = views.wait_for(|view| view.as_ref().is_some_and(|view| view.is_revoked(credential))).await;
+        loop {
+            if let Some(reason) = self.refusal(connection) {
+                return reason;
+            }
+            // The sender is in `self`, so the wait cannot fail.
+            let _ = views.changed().await;
+        }
     }
 
     /// One of the rate limits of a link.

@@ -410,10 +410,10 @@ impl Links {
         let (deadline, late) = (env.now() + HANDSHAKE_LIMIT, |_| "handshake timed out".to_owned());
         let first = env.timeout_at(deadline, first_frame(&mut lanes)).await.map_err(late)??;
         let (gate, credential) = (&self.inner.shared.gate, gate::credential(connection));
-        if gate.is_revoked(&credential) {
+        if let Some(reason) = gate.refusal(connection) {
             // After the hello, and with this code: that is where a client ends its session instead of dialling again.
-            connection.close(ringfleet_link::code::SESSION_EXPIRED, &credential.revoked());
-            return Err(gate.deny(env, &credential, credential.revoked()));
+            connection.close(ringfleet_link::code::SESSION_EXPIRED, &reason);
+            return Err(gate.deny(env, &credential, reason));
         }
         if Striper::is_join(&first) {
             return self.inner.striper.join(connection, lanes, &first).await;
@@ -576,7 +576,7 @@ impl Links {
                 }
                 let why = tokio::select! {
                     biased;
-                    () = links.inner.shared.gate.revoked(&credential) => credential.revoked(),
+                    why = links.inner.shared.gate.refused(&connection) => why,
                     why = read => why,
                     why = write_data => why,
                     why = write_answers => why,

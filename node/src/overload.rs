@@ -85,6 +85,8 @@ pub struct Overload {
     /// The most in use since the heap was last trimmed, and when use was last near that.
     burst: (u64, Instant),
     dead: BTreeMap<(String, DeadReason), DeadLetterRow>,
+    /// The set that each name in `dead` and `recent` stands for.
+    ids: BTreeMap<String, SetId>,
     /// When each set last had dead letters for lack of memory, and when that may be logged again.
     recent: BTreeMap<(DeadReason, String), (Instant, Instant)>,
     /// Since when the clients of each set wait.
@@ -116,6 +118,9 @@ impl Overload {
         self.trim_after_burst(env);
         let sets = view.map_or(&[][..], |view| &view.sets);
         self.meet(sets.iter().map(|set| &set.name[..]));
+        if view.is_some() {
+            self.forget_deleted(|name| sets.iter().find(|set| set.name == name).map(|set| set.set_id()));
+        }
         let queues = |set: SetId| SetQueues {
             backlog: report.backlog.get(&set).copied().unwrap_or(0),
             backpressure: report.pressure.all || report.pressure.sets.contains_key(&set),
@@ -160,6 +165,16 @@ impl Overload {
         self.has_tenants = self.has_tenants || sets.any(|set| tenant_of(set) != TENANT_DEFAULT);
     }
 
+    /// C11: drops the rows of a deleted set before another set or tenant has its name. Their counts pass to [`NO_SET`].
+    fn forget_deleted(&mut self, id_of: impl Fn(&str) -> Option<SetId>) {
+        let is_stale =
+            |name: &String, id: &mut SetId| id_of(name).map_or(tenant_of(name) != TENANT_DEFAULT, |now| now != *id);
+        for (name, _) in self.ids.extract_if(.., is_stale) {
+            self.dead.retain(|(set, _), _| *set != name);
+            self.recent.retain(|(_, set), _| *set != name);
+        }
+    }
+
     /// Returns the row's new count.
     fn record(&mut self, set: &str, letters: &DeadLetters, time_ms: u64) -> u64 {
         let mut key = (set.to_owned(), letters.reason);
@@ -167,6 +182,9 @@ impl Overload {
             key.0 = NO_SET.to_owned();
         }
         let row = self.dead.entry(key).or_insert_with_key(|(set, reason)| row(set, *reason, 0));
+        if row.set != NO_SET && row.count == 0 {
+            self.ids.insert(row.set.clone(), letters.set);
+        }
         row.count = row.count.saturating_add(letters.count);
         if (letters.kind, letters.hlc) != (0, 0) && !(self.has_tenants && row.set == NO_SET) {
             let payload = letters.payload.get(..letters.len.into()).filter(|_| self.keep_payloads).map(<[u8]>::to_vec);
@@ -231,5 +249,19 @@ mod tests {
         assert_eq!(samples_after("counter", NO_SET), 1);
         assert_eq!(samples_after("shop/counter", "shop/counter"), 1);
         assert_eq!(samples_after("counter", NO_SET), 1, "the message may be for the tenant's deleted set");
+    }
+
+    #[test]
+    fn dead_letters_pass_to_no_later_set_or_tenant_of_the_same_name() {
+        let sample = Envelope { kind: 1, hlc: 1, ..bytemuck::Zeroable::zeroed() };
+        let (mut overload, letters) = (Overload::new(0, true), DeadLetters::of(&sample, DeadReason::Overloaded, 1));
+        let names = ["kept", "deleted", "replaced", "shop/kept", "shop/deleted", "shop/replaced"];
+        names.iter().for_each(|name| _ = overload.record(name, &letters, 0));
+        overload.forget_deleted(|name| match name.trim_start_matches("shop/") {
+            "kept" => Some(letters.set),
+            "replaced" => Some(SetId(letters.set.0 + 1)),
+            _ => None,
+        });
+        assert_eq!(names.map(|name| overload.shed_total(name)), [1, 1, 0, 1, 0, 0]);
     }
 }

@@ -76,8 +76,8 @@ impl TopicReads {
         };
         tokio::select! {
             biased;
-            () = shared.gate.revoked(&credential) => {
-                connection.close(ringfleet_link::code::REFUSED, &shared.gate.deny(&env, &credential, credential.revoked()));
+            reason = shared.gate.refused(&connection) => {
+                connection.close(ringfleet_link::code::REFUSED, &shared.gate.deny(&env, &credential, reason));
             }
             _ = connection.serve_calls(answer) => {}
         }

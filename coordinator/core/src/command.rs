@@ -238,7 +238,15 @@ impl CommandBody {
     }
 
     fn is_of_v4(&self) -> bool {
-        matches!(self, Self::Placement(PlacementCommand::Upgraded { .. }))
+        // Older coordinators would skip it.
+        let has_lineage = match self {
+            Self::Group(GroupCommand::Restore(request)) | Self::Topic(TopicVerb::Restore { request, .. }) => {
+                request.sets.iter().any(|set| !set.policy.lineage.is_default())
+            }
+            Self::ApplySetWithPolicy { policy, .. } => !policy.lineage.is_default(),
+            _ => false,
+        };
+        has_lineage || matches!(self, Self::Placement(PlacementCommand::Upgraded { .. }))
     }
 
     /// The set that it applies.

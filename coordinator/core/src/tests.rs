@@ -8,6 +8,7 @@ mod groups;
 mod helpers;
 mod histories;
 mod holds;
+mod identity;
 mod large;
 mod leases;
 mod membership;

@@ -6,6 +6,7 @@ use super::{Caller, Service};
 use ringfleet_control::audit::{REPORT_REFUSALS_MAX, Refused};
 use ringfleet_control::credentials::{CredentialChange, SecurityAnswer, SecurityVerb};
 use ringfleet_control::refusals::RefusalMeter;
+use ringfleet_control::tenants::TenantChange;
 use ringfleet_control::{
     AdminReply, AdminRequest, AdminVerb, Failure, Refusal, RefusalCode, Role, SetChange, decode, encode,
 };
@@ -18,6 +19,8 @@ use tokio::sync::Notify;
 /// Between two reports, so that a flood of refusals costs few records of the log.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const REPORT_LIMIT: Duration = Duration::from_secs(2);
+/// How long the name of a deleted tenant stays unused. Gateways ask for news every second, and nodes more often.
+const VACANCY: Duration = Duration::from_millis(1500);
 
 /// The refusals that this coordinator has made, until the log has them.
 #[derive(Debug, Default)]
@@ -43,18 +46,34 @@ impl Service {
 
     /// By this coordinator's state, which may be behind.
     pub(crate) fn is_revoked(&self, caller: &Caller) -> bool {
+        self.refusal(caller).is_some()
+    }
+
+    fn refusal(&self, caller: &Caller) -> Option<String> {
         let state = self.group.published().state();
-        let view = state.credential_view();
-        !view.revoked.is_empty() && view.is_revoked(&caller.credential())
+        let view = Some(state.credential_view()).filter(|view| view.version > 0)?;
+        view.refusal(&caller.credential(), caller.claims.issued_ms)
+    }
+
+    /// Waits until nodes and gateways have heard that the last tenant of this name is deleted.
+    async fn await_vacancy(&self, name: &str, deadline: Instant) -> Result<(), Failure> {
+        self.confirm(deadline, "tenants").await?;
+        let Some(since_ms) = self.group.published().state().tenant_vacant_since_ms(name) else { return Ok(()) };
+        let left = VACANCY.saturating_sub(Duration::from_millis(self.env.wall_ms().saturating_sub(since_ms)));
+        if self.env.now() + left >= deadline {
+            return Err(Failure::Unavailable { message: format!("tenant `{name}` has only just been deleted") });
+        }
+        self.env.sleep(left).await;
+        Ok(())
     }
 
     /// A refusal is final, so it needs a current state: the certificate may have been reinstated.
     pub(super) async fn check_certificate(&self, caller: &Caller, action: &str, target: &str) -> Result<(), Failure> {
         if self.is_revoked(caller) {
             self.confirm(self.deadline(0), action).await?;
-            if self.is_revoked(caller) {
+            if let Some(reason) = self.refusal(caller) {
                 self.metrics.denied.inc();
-                return Err(self.deny(caller, action, target, caller.credential().revoked()));
+                return Err(self.deny(caller, action, target, reason));
             }
         }
         Ok(())
@@ -71,6 +90,9 @@ impl Service {
         match verb {
             SecurityVerb::Change(change) => self.change_credential(caller, operation, change, deadline).await,
             SecurityVerb::Tenant(change) => {
+                if let TenantChange::Apply(spec) = &change {
+                    self.await_vacancy(&spec.name, deadline).await?;
+                }
                 self.change_security(operation, SecurityCommand::Tenant(change), deadline).await
             }
             SecurityVerb::Tenants => {

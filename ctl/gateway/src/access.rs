@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::http::request::Parts;
 use ringfleet_proto::control::audit::Refused;
+use ringfleet_proto::control::document::TENANT_DEFAULT;
 use ringfleet_proto::control::{Verb, allowed};
 
 use crate::error::{ApiError, ApiResult, Code};
@@ -124,7 +125,26 @@ impl GatewayState {
     /// Who makes a request to `ringfleet gateway`.
     pub(crate) fn principal(&self, request: &Parts) -> ApiResult<Principal> {
         let credentials = self.credentials.borrow().clone();
-        credentials.identify(self, request).map_err(|denial| self.deny(denial, "authenticate", ""))
+        let principal = credentials.identify(self, request).and_then(|principal| self.check_generation(principal));
+        principal.map_err(|denial| self.deny(denial, "authenticate", ""))
+    }
+
+    /// C11: a token of a deleted tenant must not open a later one of the same name.
+    fn check_generation(&self, principal: Principal) -> Result<Principal, Denial> {
+        let tenant = principal.grant.tenant.as_deref().unwrap_or(self.tenants.own.client.tenant());
+        let Some(given) = principal.grant.generation.filter(|_| tenant != TENANT_DEFAULT) else { return Ok(principal) };
+        let generation = self.security.generation(tenant)?;
+        if given == generation {
+            return Ok(principal);
+        }
+        let cause = if given < generation {
+            format!(
+                "the token is for a tenant `{tenant}` that was deleted; one for a new tenant of that name needs `tenant_generation: {generation}`"
+            )
+        } else {
+            format!("the token has `tenant_generation: {given}`, and tenant `{tenant}` has generation {generation}")
+        };
+        Err(principal.deny(Code::Unauthenticated.because(cause)))
     }
 
     /// Has a refusal of access recorded in the cluster's audit log.

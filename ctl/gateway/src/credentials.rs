@@ -12,7 +12,7 @@ use ring::hmac;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_config::yaml;
 use ringfleet_env::Disk;
-use ringfleet_link::{PeerId, key_digest};
+use ringfleet_link::{PeerId, issued_ms, key_digest};
 use ringfleet_proto::control::Role;
 use ringfleet_proto::control::credentials::{Credential, Holder};
 use rustls::pki_types::pem::PemObject;
@@ -51,14 +51,15 @@ impl ClientCertificate {
         let grant = Arc::new(Grant {
             role: holder.role,
             tenant: Some(tenancy.tenant().to_owned()),
+            generation: None,
             sets: listed(&tenancy.sets),
             topics: listed(&tenancy.topics),
             messages_per_second: view.rate_limit(&holder),
         });
         let principal = Principal { who: holder.to_string().into(), key: key_digest(&self.0), grant };
         let credential = Credential { holder, key: principal.key.clone() };
-        if view.is_revoked(&credential) {
-            return Err(principal.deny(Code::Unauthenticated.because(credential.revoked())));
+        if let Some(reason) = view.refusal(&credential, Some(issued_ms(&self.0))) {
+            return Err(principal.deny(Code::Unauthenticated.because(reason)));
         }
         Ok(principal)
     }
@@ -99,6 +100,7 @@ struct Token {
     name: String,
     role: Role,
     tenant: Option<String>,
+    tenant_generation: Option<u32>,
     token: String,
     sets: Option<Vec<String>>,
     topics: Option<Vec<String>>,
@@ -208,10 +210,11 @@ fn parse_tokens(path: &str, bytes: &[u8]) -> CtlResult<HashMap<Vec<u8>, Known>> 
     // An empty file may be half-written. `tokens: []` revokes every token.
     let file: TokenFile = yaml::single(path, &text)?.ok_or_else(|| CtlError::usage(&attempt, "the file is empty"))?;
     let mut tokens = HashMap::new();
-    for Token { name, role, tenant, token, sets, topics, messages_per_second } in file.tokens {
+    for Token { name, role, tenant, tenant_generation, token, sets, topics, messages_per_second } in file.tokens {
+        let generation = tenant_generation.or(Some(1));
         let principal = Principal::new(
             format!("token/{name}"),
-            Arc::new(Grant { role, tenant, sets, topics, messages_per_second }),
+            Arc::new(Grant { role, tenant, generation, sets, topics, messages_per_second }),
         );
         let known = Known { principal, ticket_key: hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes()) };
         let cause = if let Err(cause) = known.principal.grant.check() {

@@ -44,6 +44,7 @@ struct Rule {
     value: String,
     role: Role,
     tenant: Option<String>,
+    tenant_generation: Option<u32>,
     sets: Option<Vec<String>>,
     topics: Option<Vec<String>>,
     messages_per_second: Option<u64>,
@@ -88,11 +89,20 @@ impl Provider {
         if issuer.is_empty() || audience.is_empty() || claim.is_empty() {
             return Err(CtlError::usage(attempt, "issuer, audience and claim must not be empty"));
         }
-        let rules = rules.into_iter().map(|Rule { value, role, tenant, sets, topics, messages_per_second }| {
-            let grant = Grant { role, tenant, sets, topics, messages_per_second };
-            grant.check().map_err(|cause| CtlError::usage(&attempt, format!("the rule for `{value}` {cause}")))?;
-            Ok((value, Arc::new(grant)))
-        });
+        let rules = rules.into_iter().map(
+            |Rule { value, role, tenant, tenant_generation, sets, topics, messages_per_second }| {
+                let grant = Grant {
+                    role,
+                    tenant,
+                    generation: tenant_generation.or(Some(1)),
+                    sets,
+                    topics,
+                    messages_per_second,
+                };
+                grant.check().map_err(|cause| CtlError::usage(&attempt, format!("the rule for `{value}` {cause}")))?;
+                Ok((value, Arc::new(grant)))
+            },
+        );
         let rules = rules.collect::<CtlResult<_>>()?;
         let keys_path = path.with_file_name("").join(keys);
         let keys = parse_keys(&read(&keys_path)?);

@@ -13,6 +13,8 @@ pub struct Grant {
     pub role: Role,
     /// Absent: that of the gateway's own certificate.
     pub tenant: Option<String>,
+    /// Which of the tenants of that name it is for, from 1. Absent for a certificate, whose age tells.
+    pub generation: Option<u32>,
     /// With either list, only the sets and topics that are listed.
     pub sets: Option<Vec<String>>,
     pub topics: Option<Vec<String>>,
@@ -21,7 +23,7 @@ pub struct Grant {
 
 impl Grant {
     pub const fn of(role: Role) -> Self {
-        Self { role, tenant: None, sets: None, topics: None, messages_per_second: None }
+        Self { role, tenant: None, generation: None, sets: None, topics: None, messages_per_second: None }
     }
 
     /// The error continues a sentence about the token or rule.

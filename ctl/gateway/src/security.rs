@@ -38,6 +38,17 @@ impl Security {
         self.held().as_ref().and_then(|(view, _)| view.tenant_rate(tenant))
     }
 
+    /// Which of the tenants of a name the present one is, as it was last heard. Without coordinators none is deleted.
+    pub fn generation(&self, tenant: &str) -> ApiResult<u32> {
+        let generation =
+            self.held().as_ref().map(|(view, _)| view.deleted_tenant(tenant).map_or(1, |it| it.generation()));
+        generation.ok_or_else(|| Code::Unavailable.because("no coordinator has said yet which tenants are deleted"))
+    }
+
+    fn version(&self) -> Option<u64> {
+        self.held().as_ref().map(|(view, _)| view.version)
+    }
+
     /// The cluster's revocations and rate limits, unless they may be outdated.
     pub fn view(&self, now: Instant) -> ApiResult<Arc<CredentialView>> {
         let view = self.held().clone().filter(|(_, asked)| now < *asked + VALIDITY).map(|(view, _)| view);
@@ -73,9 +84,10 @@ async fn report(state: &GatewayState) {
 /// Runs for as long as the gateway does.
 pub async fn follow(shared: Shared) {
     loop {
+        let before = shared.security.version();
         refresh(&shared).await;
-        if shared.options.client_ca.is_some() || shared.options.oidc.is_some() {
-            // Open streams authorise themselves again: a certificate may be revoked by now, or a token expired.
+        if shared.options.client_ca.is_some() || shared.options.oidc.is_some() || shared.security.version() != before {
+            // Open streams authorise themselves again: a certificate may be revoked by now, a token expired, or a tenant deleted.
             shared.credentials.send_modify(|_| {});
         }
         shared.rates.forget_rested(shared.env.monotonic_ns());

@@ -1,7 +1,8 @@
 //! What the cluster says about single credentials: which are revoked, and how fast they may send (C11).
 
 use super::audit::{AuditLog, AuditPage, Refused};
-use super::tenants::{TenantChange, TenantInfo};
+use super::identity::TenantIdentity;
+use super::tenants::{TenantChange, TenantInfo, tenant_of};
 use super::{Role, Verb};
 use std::fmt;
 
@@ -93,6 +94,9 @@ wire! {
         /// The same for all clients of a tenant together. Sorted.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub tenant_rates: Vec<(String, u64)>,
+        /// The names of deleted tenants that are in use again, and the latest others. Sorted.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub deleted_tenants: Vec<TenantIdentity>,
     }
 }
 
@@ -103,6 +107,29 @@ impl CredentialView {
         let first = self.revoked.partition_point(|revoked| revoked.holder < presented.holder);
         let mut of_holder = self.revoked[first..].iter().take_while(|revoked| revoked.holder == presented.holder);
         of_holder.any(|revoked| revoked.covers(presented))
+    }
+
+    /// What is known of a name that a deleted tenant has had.
+    #[must_use]
+    pub fn deleted_tenant(&self, tenant: &str) -> Option<&TenantIdentity> {
+        let found = self.deleted_tenants.binary_search_by(|deleted| deleted.name.as_str().cmp(tenant));
+        found.ok().map(|at| &self.deleted_tenants[at])
+    }
+
+    /// Why a certificate that was issued at this time is refused: it is revoked, or its tenant was deleted since.
+    #[must_use]
+    pub fn refusal(&self, presented: &Credential, issued_ms: Option<u64>) -> Option<String> {
+        if self.is_revoked(presented) {
+            return Some(presented.revoked());
+        }
+        let Holder { role, name } = &presented.holder;
+        let deleted = self.deleted_tenant(tenant_of(name))?;
+        (issued_ms? <= deleted.deleted_ms).then(|| {
+            format!(
+                "the certificate of {role} `{name}` was issued before tenant `{}` was deleted; a new tenant of that name needs new certificates",
+                deleted.name
+            )
+        })
     }
 
     /// A tenant's messages per second, if they are limited.

@@ -6,6 +6,7 @@
 use super::admin::{AdminVerb, SetInfo};
 use super::document::{ActorSet, Durability, Keys, Metadata, OnFailure, Placement, Restart, SetSpec};
 use super::durability::{RecoveryPolicy, StoredSet};
+use super::identity::Lineage;
 use super::key_type::KeyType;
 use super::manifest::{Manifest, ManifestSpec, PlacementSpec};
 use super::placement::{DeviceChoice, PlacementPolicy, RebalanceMode, Strategy};
@@ -56,6 +57,8 @@ pub struct SetDefinition {
     pub restart: Restart,
     /// What becomes of a failed actor. Fixed.
     pub on_failure: Option<OnFailure>,
+    /// No manifest has it. The coordinators give it to a new set, and its checkpoints keep it.
+    pub lineage: Lineage,
 }
 
 impl SetDefinition {
@@ -99,6 +102,7 @@ impl SetDefinition {
             expire_after_ms,
             max_actors,
             provenance_ms,
+            lineage,
         } = policy;
         Self {
             api_version,
@@ -122,6 +126,7 @@ impl SetDefinition {
             provenance_ms,
             restart,
             on_failure,
+            lineage,
         }
     }
 
@@ -150,6 +155,7 @@ impl SetDefinition {
             provenance_ms,
             restart,
             on_failure,
+            lineage,
         } = self;
         let placement = Placement { nodes };
         let spec = SetSpec { actor_type, keys, shards, workers, placement, durability, restart, on_failure, tenant };
@@ -163,6 +169,7 @@ impl SetDefinition {
             expire_after_ms,
             max_actors,
             provenance_ms,
+            lineage,
         };
         (ActorSet { api_version, kind, metadata: Metadata { name }, spec }, policy)
     }
@@ -209,6 +216,7 @@ impl SetDefinition {
             provenance_ms,
             restart,
             on_failure,
+            lineage: Lineage::default(),
         }
     }
 
@@ -237,6 +245,7 @@ impl SetDefinition {
             provenance_ms,
             restart,
             on_failure,
+            lineage: _,
         } = self;
         let placement = PlacementSpec { nodes, device, strategy, colocate_with, rebalance };
         let spec = ManifestSpec {
@@ -330,13 +339,15 @@ mod tests {
                 window_ms: None,
                 parent,
             }),
+            lineage: Lineage { tenant: 9, set: 10 },
         }
     }
 
     #[test]
     fn every_field_comes_back_from_each_released_form() {
         let set = definition();
-        assert_eq!(SetDefinition::from_manifest(set.clone().into_manifest()), set);
+        let declared = SetDefinition { lineage: Lineage::default(), ..set.clone() };
+        assert_eq!(SetDefinition::from_manifest(set.clone().into_manifest()), declared);
         assert_eq!(SetDefinition::of_stored(&set.clone().into_stored(9)), set);
         assert_eq!(SetDefinition::of_request(&set.clone().into_request()), Some(set.clone()));
         let (document, policy) = set.clone().into_parts();

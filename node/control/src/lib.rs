@@ -32,6 +32,7 @@
 //! | [`access`] | The table of roles and verbs (C11) |
 //! | [`credentials`], [`pace`] | Revocations and rate limits (C11) |
 //! | [`tenants`] | Full names, scopes, grants and quotas (C11) |
+//! | [`identity`] | What tells a tenant or a set from an earlier one of its name (C11) |
 //! | [`audit`], [`refusals`] | The audit logs, and refusals on their way there |
 //! | [`limits`] | Bounds on names and lists (C9) |
 //!
@@ -79,6 +80,7 @@ pub mod durability;
 pub mod encoding;
 mod evolution;
 pub mod failure;
+pub mod identity;
 mod key_type;
 mod large;
 pub mod limits;

@@ -1,6 +1,7 @@
 //! Placement policies, the operator's requests to move shards, and what nodes report for the planner.
 
 use super::durability::{RecoveryPolicy, StoreReport};
+use super::identity::Lineage;
 use super::key_type::KeyType;
 use super::migration::MigrationPhase;
 use std::fmt;
@@ -79,6 +80,10 @@ exported! {
         /// How long the records of its invocations are kept in the store.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub provenance_ms: Option<u64>,
+        /// Only checkpoints and the coordinators' own state have one.
+        #[doc(hidden)]
+        #[serde(skip_serializing_if = "Lineage::is_default")]
+        pub lineage: Lineage,
     }
 }
 

@@ -159,6 +159,9 @@ wire! {
         pub last: u64,
         /// Whether only published messages count.
         pub is_publish: bool,
+        /// Whether the tenant's deleted sets of that name count too. They always do if no set has the name now.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub with_deleted: bool,
     }
 }
 

@@ -65,7 +65,7 @@ mod tests {
         let answers = [
             NodeAnswer::Topics(TopicViews { version: 3, topics: Vec::new() }),
             NodeAnswer::Provenance(vec![(1, 9)]),
-            NodeAnswer::Borders(BorderViews { version: 4, sets: Vec::new() }),
+            NodeAnswer::Borders(BorderViews { version: 4, ..BorderViews::default() }),
             NodeAnswer::Provenance(vec![(2, 5000)]),
         ];
         let known = answers.iter().fold(Supplement::default(), |known, answer| known.updated(answer).expect("news"));

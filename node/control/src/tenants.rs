@@ -7,6 +7,7 @@ use super::Role;
 use super::credentials::Holder;
 use super::document::TENANT_DEFAULT;
 use super::encoding::{from_cbor, to_cbor};
+use super::identity::Lineage;
 
 /// Tenants of a cluster at a time. One more is refused.
 pub const TENANTS_MAX: usize = 256;
@@ -107,6 +108,8 @@ pub struct Claims {
     pub scope: Scope,
     /// Whether it may act for any tenant, as a gateway does.
     pub is_for_all: bool,
+    /// When it was issued at the earliest, in milliseconds since 1970. A simulator's lanes have no certificate.
+    pub issued_ms: Option<u64>,
 }
 
 impl Claims {
@@ -207,6 +210,9 @@ wire! {
         pub granted: Vec<String>,
         /// Its operators that have a quota of their own.
         pub credentials: Vec<(Holder, Quota, Reserved)>,
+        /// How many earlier tenants have had its name.
+        #[serde(default, skip_serializing_if = "super::placement::is_default")]
+        pub predecessors: u32,
     }
 }
 
@@ -223,13 +229,33 @@ wire! {
 }
 
 wire! {
-    /// The sets that are granted or bounded. A node gets them before any view that is as new.
+    /// The sets that are granted or bounded, and the identities of sets and tenants. A node gets them before any view that is as new.
     #[derive(Default)]
     pub struct BorderViews {
-        /// The last log record that changed them; 0 if none has.
+        /// The last log record that changed them, other than by deleting a set; 0 if none has.
         pub version: u64,
         /// By set.
         pub sets: Vec<BorderView>,
+        /// By set, unless it has the default.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub lineages: Vec<(u16, Lineage)>,
+        /// The tenants that have an [id](super::identity::TenantIdentity::id), by name.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub tenant_ids: Vec<(String, u64)>,
+    }
+}
+
+impl BorderViews {
+    /// That of the set with this id.
+    #[must_use]
+    pub fn lineage(&self, set: u16) -> Lineage {
+        self.lineages.iter().find(|(id, _)| *id == set).map(|(_, lineage)| *lineage).unwrap_or_default()
+    }
+
+    /// The id of a tenant; 0 if it has none.
+    #[must_use]
+    pub fn tenant_id(&self, tenant: &str) -> u64 {
+        self.tenant_ids.iter().find(|(name, _)| name == tenant).map_or(0, |(_, id)| *id)
     }
 }
 
@@ -267,7 +293,7 @@ mod tests {
 
     #[test]
     fn only_administrators_and_gateways_act_for_other_tenants() {
-        let claims = |tenant, is_for_all| Claims { scope: Scope::of(tenant), is_for_all };
+        let claims = |tenant, is_for_all| Claims { scope: Scope::of(tenant), is_for_all, issued_ms: None };
         for (claims, role, may) in [
             (claims("default", false), Role::Operator, true),
             (claims("default", false), Role::Viewer, true),

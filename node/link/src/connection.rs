@@ -53,6 +53,7 @@ struct About {
     env: Env,
     peer: PeerId,
     peer_key: Option<String>,
+    peer_issued_ms: Option<u64>,
     alpn: Alpn,
 }
 
@@ -69,8 +70,9 @@ impl Connection {
             Inner::Lanes(_) => None,
         };
         let chain = chain.and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
-        let peer_key = chain.and_then(|chain| crate::key_digest(chain.first()?));
-        Self { inner, about: Arc::new(About { env, peer, peer_key, alpn }) }
+        let certificate = chain.as_ref().and_then(|chain| chain.first());
+        let (peer_key, peer_issued_ms) = (certificate.and_then(crate::key_digest), certificate.map(crate::issued_ms));
+        Self { inner, about: Arc::new(About { env, peer, peer_key, peer_issued_ms, alpn }) }
     }
 
     /// Who the other side has proven to be.
@@ -81,6 +83,12 @@ impl Connection {
     /// The digest of the key that it has proven that with. A simulator's lanes have none.
     pub fn peer_key(&self) -> Option<&str> {
         self.about.peer_key.as_deref()
+    }
+
+    /// When its certificate was [issued](crate::issued_ms). A simulator's lanes have none.
+    #[doc(hidden)]
+    pub fn peer_issued_ms(&self) -> Option<u64> {
+        self.about.peer_issued_ms
     }
 
     /// The protocol spoken.

@@ -14,6 +14,7 @@ use ringfleet_env::Disk;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use crate::peer::{DESCRIPTION, ISSUED_PREFIX};
 use crate::{BadName, CertificateFault, PeerId, Role, Tenancy, check_name};
 
 /// File names of an identity in its folder: those of a Kubernetes TLS secret.
@@ -149,6 +150,11 @@ impl ClusterCa {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let mut params = params(validity);
         params.distinguished_name.push(DnType::CommonName, format!("{role} {name}"));
+        if peer.tenancy().tenant.is_some() {
+            // C11: the backdated start would not tell whether the tenant of this name was deleted before or after.
+            let issued_ms = validity.not_before_ms.saturating_add(BACKDATE.as_millis() as u64);
+            params.distinguished_name.push(DnType::from_oid(&DESCRIPTION), format!("{ISSUED_PREFIX}{issued_ms}"));
+        }
         let uri = peer.to_string().try_into().map_err(|e: rcgen::Error| IdentityError::Issue(e.to_string()))?;
         params.subject_alt_names = vec![SanType::URI(uri)];
         params.is_ca = IsCa::ExplicitNoCa;
@@ -446,6 +452,16 @@ mod tests {
         let nonsense = Identity::load(&OsDisk, folder.path()).unwrap_err().to_string();
         assert!(nonsense.contains("tls.crt holds no usable certificate chain"), "{nonsense}");
         assert!(matches!(ClusterCa::create("Blue", year()), Err(IdentityError::BadName(_))));
+    }
+
+    #[test]
+    fn a_tenants_certificate_has_its_time_of_issue_and_any_other_counts_from_its_start() {
+        let (ca, validity) = (ClusterCa::create("blue", year()).unwrap(), Validity::from_now(NOW_MS + 7, BACKDATE));
+        let issued_ms = |tenant| {
+            let identity = ca.issue_in(Tenancy::of(tenant), Role::Client, "c", validity).unwrap();
+            crate::issued_ms(&identity.chain()[0])
+        };
+        assert_eq!(["shop", "default"].map(issued_ms), [NOW_MS + 7, NOW_MS - 300_000]);
     }
 
     #[test]

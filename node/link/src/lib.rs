@@ -74,7 +74,7 @@ pub use frames::{FrameError, FrameReceiver, FrameSender};
 pub use health::{LinkHealth, LinkMonitor};
 pub use identity::{ClusterCa, Identity, IdentityError, Validity, file};
 pub use lanes::{Lanes, LanesError};
-pub use peer::{BadName, NAME_BYTES_MAX, PeerId, check_name, key_digest};
+pub use peer::{BadName, NAME_BYTES_MAX, PeerId, check_name, issued_ms, key_digest};
 pub use role::{Role, RoleSet};
 pub use stripes::{StripeCounters, StripedLanes, StripedReceiver, StripedSender, Striper, Stripes, Striping};
 pub use tenancy::Tenancy;

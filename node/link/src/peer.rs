@@ -121,6 +121,23 @@ pub fn key_digest(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
+/// The attribute `description` of a subject.
+pub(crate) const DESCRIPTION: [u64; 4] = [2, 5, 4, 13];
+/// In that attribute, it precedes the time of issue.
+pub(crate) const ISSUED_PREFIX: &str = "issued_ms=";
+
+/// When a certificate was issued at the earliest, in milliseconds since 1970: as its subject says, or else when it became valid. 0 if it
+/// cannot be parsed.
+#[doc(hidden)]
+pub fn issued_ms(certificate: &CertificateDer<'_>) -> u64 {
+    let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return 0 };
+    let attributes = certificate.subject().iter_attributes();
+    let mut descriptions = attributes.filter(|it| it.attr_type().iter().is_some_and(|arcs| arcs.eq(DESCRIPTION)));
+    let stated = descriptions.find_map(|it| it.as_str().ok()?.strip_prefix(ISSUED_PREFIX)?.parse().ok());
+    let valid_s = u64::try_from(certificate.validity().not_before.timestamp()).unwrap_or(0);
+    stated.unwrap_or(valid_s.saturating_mul(1000))
+}
+
 impl fmt::Display for PeerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{SPIFFE_PREFIX}{}/{}/{}{}", self.cluster, self.role, self.name, self.tenancy)

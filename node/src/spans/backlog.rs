@@ -7,6 +7,7 @@ use ringfleet_abi::span::SpanRecord;
 use ringfleet_abi::{Hlc, SetId};
 use ringfleet_proto::control::NodeView;
 use ringfleet_proto::control::durability::GroupView;
+use ringfleet_proto::control::identity::Lineage;
 use ringfleet_store::PROVENANCE_SPREAD_MS;
 
 /// A segment ends at this size.
@@ -21,6 +22,7 @@ pub(super) struct Keeping<'a> {
     pub view: &'a Arc<NodeView>,
     pub incarnation: u64,
     pub keep_ms: u64,
+    pub lineage: Lineage,
 }
 
 #[derive(Debug)]
@@ -31,6 +33,7 @@ pub(super) struct Segment {
     pub view: Arc<NodeView>,
     pub incarnation: u64,
     pub keep_ms: u64,
+    pub lineage: Lineage,
     pub records: Vec<u8>,
     first_ms: u64,
     last_ms: u64,
@@ -87,8 +90,18 @@ impl Backlog {
         }
         let open = self.open.entry(set).or_insert_with(|| {
             self.newest += 1;
-            let (view, incarnation, keep_ms) = (keeping.view.clone(), keeping.incarnation, keeping.keep_ms);
-            Segment { number: self.newest, set, view, incarnation, keep_ms, records: Vec::new(), first_ms, last_ms }
+            let (&Keeping { view, incarnation, keep_ms, lineage }, number) = (keeping, self.newest);
+            Segment {
+                number,
+                set,
+                view: view.clone(),
+                incarnation,
+                keep_ms,
+                lineage,
+                records: Vec::new(),
+                first_ms,
+                last_ms,
+            }
         });
         (open.first_ms, open.last_ms) = (open.first_ms.min(first_ms), open.last_ms.max(last_ms));
         open.records.extend_from_slice(record.bytes);

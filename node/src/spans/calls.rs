@@ -7,11 +7,13 @@ use std::time::Duration;
 use ringfleet_abi::span::WATCHES_MAX;
 use ringfleet_abi::{ActorId, Hlc, SetId};
 use ringfleet_link::Connection;
+use ringfleet_proto::control::identity::Lineage;
 use ringfleet_proto::control::spans::{
     CALL_ITEMS_MAX, Search, SpanBatch, SpanCall, SpanFailure, SpanReply, encode_reply,
 };
-use ringfleet_proto::control::tenants::{Scope, full_name, local_name};
+use ringfleet_proto::control::tenants::{Scope, full_name, local_name, tenant_of};
 use ringfleet_proto::control::{NodeView, Supplement, Verb, allowed};
+use ringfleet_store::{Store, StoreError};
 use tokio::sync::{Semaphore, watch};
 
 use super::writer::Keeper;
@@ -97,16 +99,19 @@ impl SpanCalls {
                 let ids = ids(None);
                 spans.lock().recent.since(cursor, |set| ids.contains(&set))
             }
-            SpanCall::Continue(mut contexts) => {
+            SpanCall::Continue(contexts) => {
                 within(contexts.len())?;
-                contexts.retain(|context| sets().any(|set| set.name == context.set));
                 let recent = &mut spans.lock().recent;
-                contexts.into_iter().for_each(|context| recent.add_context(context));
+                for context in contexts {
+                    if let Some(set) = sets().find(|set| set.name == context.set) {
+                        recent.add_context(set.set_id(), context);
+                    }
+                }
                 SpanBatch::default()
             }
             SpanCall::Contexts(trace) => {
-                let recent = &spans.lock().recent;
-                let contexts = recent.contexts().filter(|it| it.parent.trace == trace && scope.may_read(&it.set));
+                let (ids, recent) = (ids(None), &spans.lock().recent);
+                let contexts = recent.contexts(|set| ids.contains(&set)).filter(|it| it.parent.trace == trace);
                 SpanBatch { contexts: contexts.take(CALL_ITEMS_MAX).cloned().collect(), ..SpanBatch::default() }
             }
             SpanCall::Watch { set, key, cursor } => {
@@ -148,23 +153,51 @@ impl SpanCalls {
             return Err(refused("that is not the name of a set"));
         }
         let set = view.sets.iter().find(|set| set.name == search.set).map(|set| set.set_id());
-        let keep_ms = set.and_then(|SetId(set)| self.supplement.borrow().provenance_ms(set));
+        let supplement = self.supplement.borrow().clone();
+        let keep_ms = set.and_then(|SetId(set)| supplement.provenance_ms(set));
+        let own = set.map(|SetId(set)| supplement.borders.lineage(set).qualify(&search.set));
+        let deleted_of =
+            (search.with_deleted || own.is_none()).then(|| supplement.borders.tenant_id(tenant_of(&search.set)));
         let (stores, mut found) = (self.keeper.stores(), None);
         if stores.is_empty() {
             return Err(failed("it has no store"));
         }
         let (_turn, mut failure) = (self.searches.acquire().await, None);
         for store in stores {
-            match store.without_retries().find_provenance(&self.keeper.cluster, search).await {
-                Ok(one) => found = one.into_iter().chain(found).max_by_key(|(stamp, _)| *stamp),
+            match self.find_in(&store.without_retries(), search, own.as_deref(), deleted_of).await {
+                Ok(all) => found = all.into_iter().chain(found).max_by_key(|(stamp, ..)| *stamp),
                 Err(error) => failure = Some(failed(error)),
             }
         }
-        let Some((stamp, batch)) = found else {
+        let Some((stamp, is_own, batch)) = found else {
             return failure.map_or(Ok(SpanBatch { keep_ms: keep_ms.unwrap_or(0), ..SpanBatch::default() }), Err);
         };
-        let keep_ms = keep_ms.unwrap_or(batch.keep_ms);
+        let keep_ms = keep_ms.filter(|_| is_own).unwrap_or(batch.keep_ms);
         let has_expired = Hlc(stamp).wall_ms().saturating_add(keep_ms) < self.keeper.shared.env.wall_ms();
         Ok(SpanBatch { keep_ms, ..if has_expired { SpanBatch::default() } else { batch } })
+    }
+
+    /// Searches the set with the qualified name `own`, and the other sets of its name that the tenant with the id `deleted_of` has had
+    /// (C11). Returns what each has: the message's timestamp, whether that is `own`, and the record.
+    async fn find_in(
+        &self,
+        store: &Store,
+        search: &Search,
+        own: Option<&str>,
+        deleted_of: Option<u64>,
+    ) -> Result<Vec<(u64, bool, SpanBatch)>, StoreError> {
+        let (cluster, mut sets) = (&self.keeper.cluster, BTreeSet::from_iter(own.map(str::to_owned)));
+        if let Some(tenant) = deleted_of {
+            let is_namesake =
+                |set: &String| Lineage::split(set).is_some_and(|(name, it)| name == search.set && it.tenant == tenant);
+            sets.extend(store.provenance_sets(cluster).await?.into_iter().filter(is_namesake));
+        }
+        let mut found = Vec::new();
+        for set in sets {
+            let is_own = own == Some(set.as_str());
+            let one = store.find_provenance(cluster, &Search { set, ..search.clone() }).await?;
+            found.extend(one.map(|(stamp, batch)| (stamp, is_own, batch)));
+        }
+        Ok(found)
     }
 }

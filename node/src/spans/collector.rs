@@ -11,6 +11,7 @@ use ringfleet_abi::{DeviceIndex, Hlc, SetId, Status, WorkerIndex};
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Instant, TaskHandle};
 use ringfleet_gpu::spans::Probes;
+use ringfleet_proto::control::identity::Lineage;
 use ringfleet_proto::control::{NodeView, Supplement};
 use ringfleet_proto::{NodeProto, Now};
 use tokio::sync::{Notify, watch};
@@ -38,6 +39,8 @@ pub(crate) struct Collector {
     /// Has `spec.provenance` by set, as of that view or later.
     supplement: watch::Receiver<Arc<Supplement>>,
     keep_ms: BTreeMap<SetId, u64>,
+    /// Of the sets of that view. A later supplement may lack one that is deleted.
+    lineages: BTreeMap<SetId, Lineage>,
     /// What the devices were told.
     probes: Probes,
     /// Records whose last piece has not come, by device and worker.
@@ -61,6 +64,7 @@ impl Collector {
             view: None,
             supplement,
             keep_ms: BTreeMap::new(),
+            lineages: BTreeMap::new(),
             probes: Probes::default(),
             partial: BTreeMap::new(),
             wall_offset_ns: 0,
@@ -95,6 +99,9 @@ impl Collector {
             .filter(|_| has_store)
             .map(|&(set, ms)| (SetId(set), ms))
             .collect();
+        let (supplement, known) = (self.supplement.borrow().clone(), std::mem::take(&mut self.lineages));
+        let lineage = |set: SetId| known.get(&set).copied().unwrap_or_else(|| supplement.borders.lineage(set.0));
+        self.lineages = view.sets.iter().map(|set| (set.set_id(), lineage(set.set_id()))).collect();
         // The clients of a set that keeps provenance no more need not wait.
         self.shared.spans.is_stale.store(true, Ordering::Relaxed);
         let has_work = !self.keep_ms.is_empty() || self.shared.spans.lock().backlog.bytes() > 0;
@@ -145,8 +152,9 @@ impl Collector {
         let owners = view.shards.iter().filter(|shard| self.keep_ms.contains_key(&SetId(shard.set)));
         let owners = owners.map(|shard| shard.incarnation).filter(|incarnation| *incarnation != 0);
         if owners.min().is_none_or(|oldest| oldest == self.incarnation) {
-            let keep_ms =
-                view.sets.iter().filter_map(|set| Some((set.name.clone(), *self.keep_ms.get(&set.set_id())?)));
+            let keep_ms = view.sets.iter().filter_map(|set| {
+                Some((self.lineages.get(&set.set_id())?.qualify(&set.name), *self.keep_ms.get(&set.set_id())?))
+            });
             let task = keeper.clone().expire(keep_ms.collect());
             self.expirer = Some(self.shared.env.spawn("provenance-expiry", task).abort_on_drop());
         }
@@ -217,7 +225,10 @@ impl Collector {
                 if record.head.sends == 0 {
                     continue;
                 }
-                let has_room = state.backlog.add(&record, &Keeping { view, incarnation: self.incarnation, keep_ms });
+                // A set that the view lacks has no name either, and its segment is not written.
+                let lineage = self.lineages.get(&SetId(record.head.to_set)).copied().unwrap_or_default();
+                let has_room =
+                    state.backlog.add(&record, &Keeping { view, incarnation: self.incarnation, keep_ms, lineage });
                 *if has_room { &mut state.stats.kept } else { &mut state.stats.lost[1] } += 1;
                 proto.handle_provenance_opened(SetId(record.head.to_set), state.backlog.newest);
             }

@@ -15,7 +15,8 @@ const ENTRY_BYTES: usize = 128;
 #[derive(Debug)]
 enum Entry {
     Span(Box<[u8]>),
-    Context(Box<TraceContext>),
+    /// After the id of its set, whose name may go to another one.
+    Context(SetId, Box<TraceContext>),
     /// Devices had no room for so many.
     Lost(u64),
 }
@@ -29,7 +30,7 @@ impl Entry {
         ENTRY_BYTES
             + match self {
                 Self::Span(bytes) => bytes.len(),
-                Self::Context(context) => context.set.len(),
+                Self::Context(_, context) => context.set.len(),
                 Self::Lost(_) => 0,
             }
     }
@@ -74,8 +75,8 @@ impl Recent {
         self.push(Entry::Span(record.bytes.into()));
     }
 
-    pub(super) fn add_context(&mut self, context: TraceContext) {
-        self.push(Entry::Context(Box::new(context)));
+    pub(super) fn add_context(&mut self, set: SetId, context: TraceContext) {
+        self.push(Entry::Context(set, Box::new(context)));
     }
 
     pub(super) fn add_lost(&mut self, count: u64, now: Hlc) {
@@ -129,13 +130,13 @@ impl Recent {
         self.batch(records.filter(|record| is_root(record.head)).take(limit))
     }
 
-    pub(super) fn contexts(&self) -> impl Iterator<Item = &TraceContext> {
-        self.entries
-            .iter()
-            .filter_map(|entry| if let Entry::Context(context) = entry { Some(&**context) } else { None })
+    pub(super) fn contexts(&self, is_readable: impl Fn(SetId) -> bool) -> impl Iterator<Item = &TraceContext> {
+        self.entries.iter().filter_map(move |entry| match entry {
+            Entry::Context(set, context) if is_readable(*set) => Some(&**context),
+            _ => None,
+        })
     }
 
-    /// It has all contexts, whoever may read them.
     pub(super) fn since(&self, cursor: u64, is_readable: impl Fn(SetId) -> bool) -> SpanBatch {
         let from = cursor.clamp(self.first, self.end());
         let missed = if cursor == 0 { 0 } else { from.saturating_sub(cursor.max(self.began)) };
@@ -146,9 +147,9 @@ impl Recent {
             }
             match (entry, entry.record()) {
                 (_, Some(record)) if is_readable(SetId(record.head.to_set)) => batch.records.extend(record.bytes),
-                (Entry::Context(context), _) => batch.contexts.push((**context).clone()),
+                (Entry::Context(set, context), _) if is_readable(*set) => batch.contexts.push((**context).clone()),
                 (Entry::Lost(count), _) => batch.missed = batch.missed.saturating_add(*count),
-                (Entry::Span(_), _) => {}
+                (Entry::Span(_) | Entry::Context(..), _) => {}
             }
             (batch.cursor, bytes) = (batch.cursor + 1, bytes + entry.bytes());
         }
@@ -159,8 +160,19 @@ impl Recent {
 #[cfg(test)]
 mod tests {
     use bytemuck::bytes_of;
+    use ringfleet_proto::control::spans::{Origin, TraceParent};
 
     use super::*;
+
+    #[test]
+    fn a_context_is_not_shown_to_a_later_set_of_the_same_name() {
+        let (mut recent, origin) = (Recent::new(1), Origin { session: 1, stamp: 2 });
+        let parent = TraceParent { trace: origin.trace(), span: 3 };
+        recent.add_context(SetId(1), TraceContext { set: "shop/orders".into(), origin, parent });
+        let shown =
+            |id| (recent.contexts(|set| set.0 == id).count(), recent.since(0, |set| set.0 == id).contexts.len());
+        assert_eq!([1, 2].map(shown), [(1, 1), (0, 0)]);
+    }
 
     #[test]
     fn a_full_buffer_drops_its_oldest_spans_and_says_so() {

@@ -118,11 +118,11 @@ impl Keeper {
         let mut batch =
             SpanBatch { keep_ms: segment.keep_ms, records: segment.records.clone(), ..SpanBatch::default() };
         self.describer.describe(&mut batch, &segment.view);
-        let home = ProvenanceHome { cluster: &self.cluster, set };
+        let home = ProvenanceHome { cluster: &self.cluster, set: &segment.lineage.qualify(set) };
         Some(ProvenanceSegment::new(home, (segment.incarnation, segment.number), &batch))
     }
 
-    /// `keep_ms` has the sets that keep provenance now.
+    /// `keep_ms` has the sets that keep provenance now, by their qualified names.
     pub(super) async fn expire(self, keep_ms: BTreeMap<String, u64>) {
         for store in self.stores() {
             match store.expire_provenance(&self.cluster, &keep_ms, self.shared.env.wall_ms()).await {

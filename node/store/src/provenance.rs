@@ -5,7 +5,7 @@
 //!   hours/HOUR-KEEP-SET                                says that this hour has segments, and how long they are kept
 //! ```
 //!
-//! `FIRST` and `LAST` are timestamps, at most [`SPREAD_MS`] apart, and the folders are those of `LAST`. So the invocation that sent a message
+//! `SET` has the set's lineage, so a later set of the same name has another folder. `FIRST` and `LAST` are timestamps, at most [`SPREAD_MS`] apart, and the folders are those of `LAST`. So the invocation that sent a message
 //! is found by listing one or two minutes. `KIND` is `p` if a record has a publish. Nothing here depends on the coordinators' state.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +49,7 @@ impl Header for SegmentHeader {
 pub struct ProvenanceHome<'a> {
     /// The cluster's name.
     pub cluster: &'a str,
-    /// The set's name.
+    /// The set's full name, [qualified](ringfleet_proto::control::identity::Lineage::qualify) with its lineage.
     pub set: &'a str,
 }
 
@@ -83,6 +83,9 @@ pub struct ProvenanceSegment {
 
 impl ProvenanceSegment {
     /// Encodes records of one set. `writer` is the node's incarnation, and a number that it uses once.
+    ///
+    /// # Panics
+    /// If there is no record, or they are more than [`SPREAD_MS`] apart.
     #[must_use]
     pub fn new(home: ProvenanceHome<'_>, writer: (u64, u64), batch: &SpanBatch) -> Self {
         let (mut first, mut last, mut kind) = (u64::MAX, 0, 'h');
@@ -90,6 +93,8 @@ impl ProvenanceSegment {
             (first, last) = (first.min(record.head.hlc), last.max(record.head.last()));
             kind = if record.sends().any(|(_, send, _)| send.how() == SEND_PUBLISH) { 'p' } else { kind };
         }
+        let spread_ms = Hlc(last).wall_ms().checked_sub(Hlc(first).wall_ms());
+        assert!(spread_ms.is_some_and(|ms| ms <= SPREAD_MS), "C6: a search would miss records {spread_ms:?} ms apart");
         let (plain, ms) = (encode_reply(Ok(batch)), Hlc(last).wall_ms());
         let body = zstd::bulk::compress(&plain, ZSTD_LEVEL).expect("plain data compresses into memory");
         let header = SegmentHeader { plain_bytes: plain.len() as u32 };
@@ -155,6 +160,14 @@ impl Store {
             }
         }
         Ok(hours)
+    }
+
+    /// The sets that have provenance here, as [`ProvenanceHome::set`] names them.
+    ///
+    /// # Errors
+    /// [`StoreError::Unavailable`].
+    pub async fn provenance_sets(&self, cluster: &str) -> Result<BTreeSet<String>, StoreError> {
+        Ok(self.hours(cluster).await?.into_keys().map(|(set, _)| set).collect())
     }
 
     /// The timestamp of the latest message that matches, and the invocation that sent it as a batch of one record. That may be older

@@ -12,7 +12,7 @@ use crate::{bounded, feed, fuzz};
 fn calls_about_spans() {
     let origin = Origin { session: 1, stamp: 2 };
     let context = TraceContext { set: "a".into(), origin, parent: TraceParent { trace: origin.trace(), span: 3 } };
-    let search = Search { set: "a".into(), key: 1, first: 2, last: 3, is_publish: true };
+    let search = Search { set: "a".into(), key: 1, first: 2, last: 3, is_publish: true, with_deleted: true };
     let calls = [SpanCall::Caused(vec![origin.cause(); 3]), SpanCall::Continue(vec![context]), SpanCall::Find(search)];
     let seeds = calls.map(|call| call.encode("shop"));
     assert!(seeds.iter().all(|seed| SpanCall::decode(seed).is_some()));

@@ -26,6 +26,9 @@ impl Placement {
         validate::provenance(definition.provenance_ms)?;
         if definition.provenance_ms.is_some() && before.is_none_or(|before| before.provenance_ms.is_none()) {
             self.members.check_provenance(definition)?;
+            if !definition.lineage.is_default() {
+                self.members.check_upgraded(&format!("spec.provenance of set `{}`", definition.name), rules)?;
+            }
         }
         self.members.check_listed(definition)?;
         self.sets.check_colocation(definition)?;
@@ -98,6 +101,15 @@ impl Placement {
         let Some(set) = self.sets.all().find(|set| is_wide(&set.definition.actor_type)) else { return Ok(()) };
         let message =
             format!("set `{}` has wide actors, which need data protocol 5; upgrade node `{node}`", set.name());
+        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+    }
+
+    /// An older node would store provenance under the set's name alone, where no other node looks for it.
+    pub(super) fn check_no_provenance_by_lineage(&self, node: &str) -> Result<(), Refusal> {
+        let keeps = |set: &&SetRecord| set.definition.provenance_ms.is_some() && !set.definition.lineage.is_default();
+        let Some(set) = self.sets.all().find(keeps) else { return Ok(()) };
+        let message =
+            format!("set `{}` keeps provenance in a folder that node `{node}` does not know; upgrade it", set.name());
         Err(Refusal::new(RefusalCode::UpgradeRequired, message))
     }
 }

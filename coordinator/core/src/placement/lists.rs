@@ -4,8 +4,10 @@ use super::{Member, MemberState, Placement, SetRecord};
 use crate::groups::Groups;
 use crate::query::{Liveness, ShardCounts, shard_view};
 use ringfleet_abi::SetId;
+use ringfleet_control::identity::Lineage;
 use ringfleet_control::{
-    AdminAnswer, Load, NodeInfo, NodeState, Refusal, RefusalCode, SetInfo, ShardState, ShardView, TypeInfo,
+    AdminAnswer, Load, NodeInfo, NodeState, Refusal, RefusalCode, SetDefinition, SetInfo, ShardState, ShardView,
+    TypeInfo,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -110,7 +112,8 @@ impl Placement {
     pub(crate) fn set_info(&self, record: &SetRecord, groups: &Groups, live: &Liveness<'_>) -> SetInfo {
         let counts = self.shard_counts(Some(SetId(record.set)), groups, live);
         let workers: BTreeSet<_> = self.shards.of(SetId(record.set)).filter_map(|(_, shard)| shard.owner).collect();
-        let (document, policy) = record.definition.clone().into_parts();
+        let (document, policy) =
+            SetDefinition { lineage: Lineage::default(), ..record.definition.clone() }.into_parts();
         SetInfo {
             set: record.set,
             document,

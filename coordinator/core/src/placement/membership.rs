@@ -20,6 +20,7 @@ use crate::rules::Rules;
 use crate::tables::NodeTables;
 use crate::validate;
 use ringfleet_abi::Incarnation;
+use ringfleet_abi::hash::fnv1a64;
 use ringfleet_abi::limits::SHARDS_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::durability::StoreReport;
@@ -255,6 +256,17 @@ impl Members {
         self.alive().flat_map(|member| member.boot.to_le_bytes())
     }
 
+    /// Differs between records and between clusters, also without a live node unless `request_ms` is 0. It fits the numbers of JSON.
+    pub(crate) fn unique(&self, index: u64, request_ms: u64) -> u64 {
+        let time = request_ms.to_le_bytes().into_iter().filter(|_| request_ms != 0);
+        fnv1a64(&Vec::from_iter(time.chain(index.to_le_bytes()).chain(self.boots()))) >> 16
+    }
+
+    /// Whether [`Self::check_upgraded`] passes.
+    pub(crate) fn are_upgraded(&self, rules: Rules) -> bool {
+        rules >= Rules::V4 && self.alive().all(Member::is_upgraded)
+    }
+
     /// The live nodes that have not announced data protocol 5, which they do with the flag `packed_journal` of their join.
     fn outdated(&self) -> Option<String> {
         let old = self.alive().filter(|member| !member.placement.packed_journal);
@@ -380,6 +392,9 @@ impl Placement {
         }
         if !join.is_current && rules >= Rules::V3 {
             self.check_no_wide_set(name)?;
+        }
+        if !join.is_upgraded {
+            self.check_no_provenance_by_lineage(name)?;
         }
         Ok(None)
     }

@@ -243,6 +243,11 @@ impl Placement {
         }
     }
 
+    /// Drops the finished migrations of deleted sets, which have only their names, before others get those (C11).
+    pub(crate) fn forget_migrations(&mut self, is_of_deleted: impl Fn(&str) -> bool) {
+        self.migrations.history.retain(|info| !is_of_deleted(&info.shard.set));
+    }
+
     /// Lets the held migrations of these sets transfer their shards.
     pub(crate) fn release_migrations(&mut self, index: u64, sets: &[u16], changes: &mut Changes) {
         let mut released = false;

@@ -8,6 +8,8 @@ use ringfleet_control::credentials::{
     Credential, CredentialChange, CredentialView, Holder, MESSAGES_PER_S_MIN, RATE_LIMITS_MAX, REASON_BYTES_MAX,
     REVOCATIONS_MAX, Revocation,
 };
+use ringfleet_control::identity::TenantIdentity;
+use ringfleet_control::tenants::tenant_of;
 use ringfleet_control::{Refusal, RefusalCode, Role, SetChange, Verb, allowed};
 
 record! {
@@ -107,6 +109,25 @@ impl Credentials {
             rates.sort();
             self.view.version = index;
         }
+    }
+
+    pub(super) fn set_deleted_tenants(&mut self, index: u64, deleted: Vec<TenantIdentity>) {
+        if self.view.deleted_tenants != deleted {
+            (self.view.deleted_tenants, self.view.version) = (deleted, index);
+        }
+    }
+
+    /// Drops the limits and revocations of a deleted tenant's holders, whose names are a new tenant's now. Their certificates are refused
+    /// by their age. A key that was revoked after the deletion may be that of a new certificate, and stays.
+    pub(super) fn forget_tenant(&mut self, index: u64, tenant: &str, deleted_ms: u64) {
+        let is_other = |holder: &Holder| tenant_of(&holder.name) != tenant;
+        let stays = |(credential, (time_ms, _)): &(Credential, (u64, String))| {
+            is_other(&credential.holder) || (credential.key.is_some() && *time_ms > deleted_ms)
+        };
+        let all = std::mem::take(&mut self.view.revoked).into_iter().zip(std::mem::take(&mut self.causes));
+        (self.view.revoked, self.causes) = all.filter(stays).unzip();
+        self.view.rate_limits.retain(|(holder, _)| is_other(holder));
+        self.view.version = index;
     }
 
     /// What nodes and gateways enforce.

@@ -20,6 +20,7 @@ pub(crate) use tenants::Tenants;
 use crate::changes::Changes;
 use crate::command::{CommandBody, Outcome};
 use crate::placement::{Join, Placement, Sets};
+use crate::rules::Rules;
 use crate::tables::Tables;
 use crate::topics::Topics;
 use ringfleet_control::Refusal;
@@ -67,6 +68,9 @@ pub(crate) struct Security {
 /// What security borrows to apply the record at `index`.
 pub(crate) struct Context<'a> {
     pub(crate) index: u64,
+    pub(crate) rules: Rules,
+    /// When it was requested; 0 before [`Rules::V4`].
+    pub(crate) request_ms: u64,
     pub(crate) changes: &'a mut Changes,
     pub(crate) placement: &'a Placement,
     /// A tenant that has tables or topics cannot be deleted.
@@ -124,7 +128,8 @@ impl Security {
     /// Refuses a node of an earlier release, if there is anything that it would not enforce.
     pub(crate) fn check_join(&self, join: &Join<'_>, sets: &Sets) -> Result<(), Refusal> {
         self.credentials.check_join(join.name, join.is_current)?;
-        self.tenants.check_join(join.name, join.is_current, sets)
+        self.tenants.check_join(join.name, join.is_current, sets)?;
+        self.tenants.check_knows_generations(join.name, join.is_upgraded)
     }
 
     /// Without sessions and audit logs, which only grow.

@@ -8,24 +8,29 @@ use crate::changes::Part;
 use crate::command::{Command, CommandBody, Outcome};
 use crate::groups::{GroupCommand, Groups, Scheduler};
 use crate::placement::{Balancer, Join, MemberState, Placement, PlacementCommand, Planning};
+use crate::rules::Rules;
 use crate::security::SecurityCommand;
 use crate::tables::{TableCommand, Tables};
 use crate::topics::Topics;
 use crate::{groups, placement, security, tables, topics};
 use ringfleet_control::credentials::Holder;
 use ringfleet_control::durability::{GroupEvent, RestoreRequest};
+use ringfleet_control::identity::Lineage;
+use ringfleet_control::tenants::tenant_of;
 use ringfleet_control::topics::TopicVerb;
 use ringfleet_control::{Refusal, RefusalCode, SetChange, SetDefinition};
 
 impl ClusterState {
     pub(super) fn execute_audited(&mut self, index: u64, command: &Command) -> Outcome {
         let Some(origin) = &command.origin else { return self.execute(index, &command.body) };
+        self.request_ms = if self.rules >= Rules::V4 { origin.time_ms } else { 0 };
         // C11: the revocation may have entered the log after the request was admitted.
         let outcome = if self.credential_view().is_revoked(&origin.by) {
             Outcome::refused(RefusalCode::NotAllowed, origin.by.revoked())
         } else {
             self.execute_for(index, &command.body, &origin.by.holder).into()
         };
+        self.request_ms = 0;
         self.security.record(origin, &command.body, &outcome);
         outcome
     }
@@ -73,7 +78,8 @@ impl ClusterState {
                     placement.device_changed(incarnation, device, generation, up, cx)
                 }),
             CommandBody::ApplySet { .. } | CommandBody::ApplySetWithPolicy { .. } => {
-                self.apply_set(index, &body.definition().expect("the command applies a set"))
+                let definition = body.definition().expect("the command applies a set");
+                self.apply_set(index, &SetDefinition { lineage: self.lineage_of(index, &definition), ..definition })
             }
             CommandBody::ScaleSet { set, workers, discard_state } => {
                 self.with_placement(index, |placement, cx| placement.scale_set(set, *workers, *discard_state, cx))
@@ -147,6 +153,18 @@ impl ClusterState {
         self.with_placement(index, |placement, cx| placement.members_gone(incarnations, state, cx))
     }
 
+    /// That of the set of this name, or one for a new set. Older nodes would ignore it, so beside them a set gets none unless its tenant needs it.
+    fn lineage_of(&self, index: u64, definition: &SetDefinition) -> Lineage {
+        if let Some(known) = self.placement.sets().named(&definition.name) {
+            return known.definition.lineage;
+        }
+        let (members, tenant) = (self.placement.members(), self.security.tenants().id_of(&definition.tenant));
+        if tenant == 0 && !members.are_upgraded(self.rules) {
+            return Lineage::default();
+        }
+        Lineage { tenant, set: members.unique(index, self.request_ms).max(1) }
+    }
+
     fn apply_set(&mut self, index: u64, definition: &SetDefinition) -> Result<Outcome, Refusal> {
         self.placement.check_definition(definition, self.rules)?;
         self.security.tenants().check_set_quota(definition, &self.placement, &self.tables)?;
@@ -155,7 +173,8 @@ impl ClusterState {
             Some((set, _)) => self.with_placement(index, |placement, cx| placement.change_set(set, definition, cx)),
             None => self.create_set(index, definition),
         }?;
-        if definition.max_actors != known.and_then(|(_, max_actors)| max_actors) {
+        let has_new_lineage = known.is_none() && !definition.lineage.is_default();
+        if has_new_lineage || definition.max_actors != known.and_then(|(_, max_actors)| max_actors) {
             self.security.tenants_mut().borders_changed(index, &mut self.changes);
         }
         Ok(outcome)
@@ -164,6 +183,9 @@ impl ClusterState {
     fn create_set(&mut self, index: u64, definition: &SetDefinition) -> Result<Outcome, Refusal> {
         let record = self.placement.new_set(index, definition, self.rules)?;
         let (set, store) = (record.set, self.groups.store_for(definition, self.placement.members())?);
+        if self.rules >= Rules::V4 {
+            self.placement.forget_migrations(|name| name == definition.name);
+        }
         self.with_placement(index, |placement, cx| placement.create_set(record, cx));
         if let Some(store) = store {
             self.with_groups(index, |groups, cx| groups.join(set, store, cx));
@@ -256,9 +278,9 @@ impl ClusterState {
     // ---- topics ----
 
     fn with_topics<T>(&mut self, index: u64, call: impl FnOnce(&mut Topics, &mut topics::Context<'_>) -> T) -> T {
-        let Self { changes, placement, groups, security, .. } = self;
-        let mut cx =
-            topics::Context { index, changes, members: placement.members(), groups, tenants: security.tenants() };
+        let Self { request_ms, changes, placement, groups, security, .. } = self;
+        let (request_ms, members) = (*request_ms, placement.members());
+        let mut cx = topics::Context { index, request_ms, changes, members, groups, tenants: security.tenants() };
         call(&mut self.topics, &mut cx)
     }
 
@@ -277,8 +299,13 @@ impl ClusterState {
     fn execute_security(&mut self, index: u64, command: &SecurityCommand) -> Result<Outcome, Refusal> {
         let reserved = self.security.tenants().reservations().clone();
         let Self { changes, placement, tables, topics, .. } = self;
-        let outcome =
-            self.security.execute(command, &mut security::Context { index, changes, placement, tables, topics })?;
+        let (rules, request_ms) = (self.rules, self.request_ms);
+        let mut cx = security::Context { index, rules, request_ms, changes, placement, tables, topics };
+        let outcome = self.security.execute(command, &mut cx)?;
+        if rules >= Rules::V4 {
+            let tenants = self.security.tenants();
+            self.placement.forget_migrations(|name| tenants.check_exists(tenant_of(name)).is_err());
+        }
         if *self.security.tenants().reservations() != reserved {
             self.with_placement(index, Placement::reservations_changed);
         }

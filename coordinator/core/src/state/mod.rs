@@ -36,6 +36,8 @@ pub struct ClusterState {
     rules: Rules,
     /// The last record applied.
     applied_index: u64,
+    /// While an audited record is applied under [`Rules::V4`], when it was requested. Otherwise 0, so no snapshot has it.
+    request_ms: u64,
     /// By number in the Raft group, as its own records say.
     coordinators: BTreeMap<u64, CoordinatorView>,
     changes: Changes,
@@ -54,6 +56,7 @@ impl Default for ClusterState {
             lease_ms: LEASE_MS_DEFAULT,
             rules: Rules::V1,
             applied_index: 0,
+            request_ms: 0,
             coordinators: BTreeMap::new(),
             changes: Changes::default(),
             operations: Operations::default(),

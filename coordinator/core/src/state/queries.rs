@@ -481,6 +481,12 @@ impl ClusterState {
         self.security.tenants().check_exists(name)
     }
 
+    /// When the last tenant of this name was deleted under rules 4, if none has the name now.
+    #[must_use]
+    pub fn tenant_vacant_since_ms(&self, name: &str) -> Option<u64> {
+        self.security.tenants().vacant_since_ms(name)
+    }
+
     /// The tenants: `default`, and then the others by name.
     #[must_use]
     pub fn tenant_infos(&self) -> Vec<TenantInfo> {

@@ -145,6 +145,7 @@ impl From<Stored<'_>> for ClusterState {
             lease_ms: stored.lease_ms,
             rules: stored.rules,
             applied_index: stored.applied_index,
+            request_ms: 0,
             coordinators: stored.coordinators.into_owned(),
             changes: stored.changes.into_owned().at(stored.view_index),
             operations: stored.operations.into_owned(),

@@ -69,6 +69,8 @@ record! {
 /// What the topics borrow to apply the record at `index`.
 pub(crate) struct Context<'a> {
     pub(crate) index: u64,
+    /// When it was requested; 0 before rules 4.
+    pub(crate) request_ms: u64,
     pub(crate) changes: &'a mut Changes,
     pub(crate) members: &'a Members,
     /// A topic that comes or goes needs a new cut of its group.

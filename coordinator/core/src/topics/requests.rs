@@ -5,7 +5,7 @@ use crate::changes::Part;
 use crate::command::Outcome;
 use crate::names::{list, list_beside};
 use crate::validate;
-use ringfleet_abi::hash::{fnv1a32, fnv1a64};
+use ringfleet_abi::hash::fnv1a32;
 use ringfleet_control::document::TENANT_DEFAULT;
 use ringfleet_control::durability::RestoreRequest;
 use ringfleet_control::tenants::{local_name, tenant_of};
@@ -56,9 +56,8 @@ fn check_subscriber(name: &str) -> Result<(), Refusal> {
     refuse(RefusalCode::BadName, format!("subscriber name `{}` must be {rule}", shown(name)))
 }
 
-/// Differs between records and between clusters. It fits the numbers of JSON.
 fn unique(cx: &Context<'_>) -> u64 {
-    fnv1a64(&cx.index.to_le_bytes().into_iter().chain(cx.members.boots()).collect::<Vec<_>>()) >> 16
+    cx.members.unique(cx.index, cx.request_ms)
 }
 
 impl Topic {

@@ -106,6 +106,7 @@ fn confine_security(scope: &Scope, answer: &mut SecurityAnswer) {
             view.revoked.retain(|credential| is_own(&credential.holder));
             view.rate_limits.retain(|(holder, _)| is_own(holder));
             view.tenant_rates.retain(|(tenant, _)| *tenant == scope.tenant);
+            view.deleted_tenants.retain(|deleted| deleted.name == scope.tenant);
         }
         SecurityAnswer::Revocations(all) => all.retain(|revocation| is_own(&revocation.credential.holder)),
         SecurityAnswer::Tenants(all) => all.retain(|tenant| tenant.spec.name == scope.tenant && !scope.is_limited()),

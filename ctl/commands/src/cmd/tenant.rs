@@ -28,7 +28,7 @@ pub enum TenantVerb {
         #[arg(long, value_name = "LIST", value_delimiter = ',')]
         nodes: Vec<String>,
     },
-    /// Delete a tenant that has no sets, topics or tables.
+    /// Delete a tenant that has no sets, topics or tables. Its certificates and tokens never work again.
     Delete {
         /// Its name.
         name: String,
@@ -118,7 +118,7 @@ async fn list(app: &App) -> CtlResult {
     out::print(app.global.output, &Vec::from_iter(tenants.iter().map(document)), |_| table(&tenants))
 }
 
-fn document(TenantInfo { spec, reserved, grants, granted, credentials }: &TenantInfo) -> Value {
+fn document(TenantInfo { spec, reserved, grants, granted, credentials, predecessors }: &TenantInfo) -> Value {
     let grants = grants.iter().map(|(set, tenant)| json!({ "set": set, "tenant": tenant }));
     let credentials = credentials
         .iter()
@@ -126,6 +126,7 @@ fn document(TenantInfo { spec, reserved, grants, granted, credentials }: &Tenant
     json!({
         "name": spec.name, "usage": reserved, "quota": spec.quota, "messages_per_second": spec.messages_per_s, "nodes": spec.nodes,
         "grants": Vec::from_iter(grants), "granted": granted, "credentials": Vec::from_iter(credentials),
+        "generation": u64::from(*predecessors) + 1,
     })
 }
 
@@ -140,7 +141,7 @@ fn usage(quota: &Quota, reserved: &Reserved) -> [String; 3] {
 fn table(tenants: &[TenantInfo]) -> String {
     let mut table = Table::new(&["TENANT", "SETS", "ACTORS", "MEMORY", "MESSAGES/S", "NODES", "GRANTS"]);
     let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
-    for TenantInfo { spec, reserved, grants, granted, credentials } in tenants {
+    for TenantInfo { spec, reserved, grants, granted, credentials, .. } in tenants {
         let given = grants.iter().map(|(set, tenant)| format!("{set} to {tenant}"));
         let grants = Vec::from_iter(given.chain(granted.iter().map(|set| format!("may use {set}")))).join(", ");
         let rest = [spec.messages_per_s.map(thousands).unwrap_or_default(), spec.nodes.join(","), grants].map(or_dash);

@@ -36,8 +36,14 @@ async fn write(store: &Store, set: &str, keep_ms: u64, records: &[Vec<u8>]) {
 /// When the invocation ran that sent the latest such message.
 async fn find(store: &Store, set: &str, key: u64, ms: Option<u64>, is_publish: bool) -> Option<u64> {
     let stamp = ms.map(|ms| Hlc::from_wall_ms(START_MS + ms).0 + 1);
-    let search =
-        Search { set: set.into(), key, first: stamp.unwrap_or(0), last: stamp.unwrap_or(u64::MAX), is_publish };
+    let search = Search {
+        set: set.into(),
+        key,
+        first: stamp.unwrap_or(0),
+        last: stamp.unwrap_or(u64::MAX),
+        is_publish,
+        with_deleted: false,
+    };
     let (found, batch) = store.find_provenance("c", &search).await.unwrap()?;
     let head = SpanRecord::parse(&batch.records).unwrap().head;
     assert_eq!((head.to_key, head.last(), &batch.sets[0].name[..]), (key, found, set));
@@ -91,7 +97,8 @@ fn an_hour_is_deleted_once_all_of_it_is_older_than_its_sets_retention() {
 fn the_first_format_of_provenance_is_read() {
     run(async |env, _, _| {
         let store = Store::attach(&env, Location::Folder(FIXTURE.into()).backend().unwrap()).await.unwrap();
-        let search = Search { set: "a".into(), key: 1, first: 0, last: u64::MAX, is_publish: true };
+        let search =
+            Search { set: "a".into(), key: 1, first: 0, last: u64::MAX, is_publish: true, with_deleted: false };
         let (_, found) = store.find_provenance("c", &search).await.unwrap().unwrap();
         assert_eq!(found, batch("a", HOUR_MS, record(1, 5, SEND_PUBLISH)));
     });

@@ -2,6 +2,7 @@
 
 mod border;
 mod handlers;
+mod identity;
 mod limits;
 
 use std::fs;

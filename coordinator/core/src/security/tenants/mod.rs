@@ -3,11 +3,13 @@
 //! | module | job |
 //! |---|---|
 //! | `requests` | tenants, grants and the quotas of credentials |
+//! | `identities` | what tells a tenant from earlier ones of its name |
 //! | `quotas` | what sets and tables reserve, and whether more fits |
 //! | `status` | what nodes, tenants and administrators are told |
 //!
 //! Nodes of earlier releases know no border, so none of them is a member while anything here is in use.
 
+mod identities;
 mod quotas;
 mod requests;
 mod status;
@@ -16,6 +18,7 @@ use crate::changes::{Changes, Part};
 use crate::placement::{Member, SetRecord, Sets};
 use ringfleet_control::credentials::Holder;
 use ringfleet_control::document::TENANT_DEFAULT;
+use ringfleet_control::identity::TenantIdentity;
 use ringfleet_control::tenants::{Quota, TenantSpec};
 use ringfleet_control::{Refusal, RefusalCode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,8 +38,11 @@ record! {
         creators: BTreeMap<u16, Holder>,
         /// Tenants that were ever created.
         created: u16,
-        /// The last record that changed a grant or a bound on actors.
+        /// The last record that changed a grant, a bound on actors or an identity.
         version: u64,
+        /// By name, also of tenants that are deleted. Empty before rules 4.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        identities: BTreeMap<String, TenantIdentity>,
     }
 }
 

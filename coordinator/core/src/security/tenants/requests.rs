@@ -40,6 +40,11 @@ impl Tenants {
             TenantChange::Grant { set, to, is_granted } => return self.grant(set, to, *is_granted, cx),
             TenantChange::Quota { holder, quota } => return self.limit_operator(holder, *quota, cx.placement.sets()),
         };
+        if change == SetChange::Created {
+            self.begin_identity(name, credentials, cx);
+        } else if !self.by_name.contains_key(name) {
+            self.end_identity(name, credentials, cx);
+        }
         let spec = self.by_name.get(name).cloned().unwrap_or_default();
         credentials.limit_tenant(cx.index, name, spec.messages_per_s);
         self.nodes.retain(|_, tenant| tenant != name);
@@ -74,6 +79,7 @@ impl Tenants {
             return full(CREATED_MAX.into(), "tenants in the life of a cluster");
         }
         if is_new {
+            self.check_name_reusable(name, cx)?;
             self.created += 1;
             // From the first one on, the clients of `default` get a directory of their own.
             self.borders_changed(cx.index, cx.changes);

@@ -35,7 +35,14 @@ impl Tenants {
             (share.is_some() || !guests.is_empty()).then_some(BorderView { set: set.set, guests, actors_per_shard })
         };
         let version = self.version;
-        (version > have).then(|| BorderViews { version, sets: sets.all().filter_map(view).collect() })
+        let lineages = sets.all().map(|set| (set.set, set.definition.lineage)).filter(|(_, it)| !it.is_default());
+        let tenant_ids = self.by_name.keys().map(|name| (name.clone(), self.id_of(name))).filter(|(_, id)| *id != 0);
+        (version > have).then(|| BorderViews {
+            version,
+            sets: sets.all().filter_map(view).collect(),
+            lineages: lineages.collect(),
+            tenant_ids: tenant_ids.collect(),
+        })
     }
 
     /// The tenants: `default`, and then the others by name.
@@ -59,6 +66,7 @@ impl Tenants {
             grants: given.map(|(set, guest)| (local_name(set.name()).to_owned(), (*guest).clone())).collect(),
             granted: grants.iter().filter(|(_, guest)| *guest == name).map(|(set, _)| guest_name(set.name())).collect(),
             credentials: quotas.map(credential).collect(),
+            predecessors: self.predecessors(name),
         }
     }
 

@@ -36,6 +36,9 @@ pub struct ExplainArgs {
     /// The message's `hlc` or its time, as `subscribe` prints them [default: the actor's latest].
     #[arg(value_parser = stamps)]
     time: Option<RangeInclusive<u64>>,
+    /// Also search the tenant's deleted sets that had this name.
+    #[arg(long)]
+    deleted: bool,
     /// Also write it as W3C PROV-O, in Turtle.
     #[arg(long, value_name = "FILE")]
     prov: Option<PathBuf>,
@@ -116,9 +119,9 @@ impl Searcher<'_> {
             if steps.len() == STEPS_MAX {
                 return missing(format!("the chain is cut after {STEPS_MAX} invocations"));
             }
-            let batch = self
-                .find(Search { set, key: head.from_key, first: head.sent, last: head.sent, is_publish: false })
-                .await?;
+            // The sender's set may have been replaced since. Only one invocation has sent a message with this timestamp.
+            let (key, first, last) = (head.from_key, head.sent, head.sent);
+            let batch = self.find(Search { set, key, first, last, is_publish: false, with_deleted: true }).await?;
             let Some(span) = Span::all(&batch).next() else { return missing(why_missing(batch.keep_ms)) };
             steps.push(span);
         }
@@ -156,7 +159,7 @@ pub async fn run(app: &App, args: &ExplainArgs) -> CtlResult {
     nodes.sort_by_key(|node| flushed.iter().all(|batch| batch.node != node.name));
     let mut searcher = Searcher { cluster: &cluster, attempt: &attempt, traces, nodes };
     let (first, last) = args.time.clone().unwrap_or(0..=u64::MAX).into_inner();
-    let search = Search { set: args.actor.set.clone(), key, first, last, is_publish: true };
+    let search = Search { set: args.actor.set.clone(), key, first, last, is_publish: true, with_deleted: args.deleted };
     let batch = searcher.find(search.clone()).await?;
     let mut steps: Vec<_> = Span::all(&batch).collect();
     let stamp = ringfleet_abi::span::SpanRecord::parse(&batch.records).and_then(|record| search.found_in(&record));
@@ -169,7 +172,11 @@ pub async fn run(app: &App, args: &ExplainArgs) -> CtlResult {
     let Some(published) = published else {
         let is_known = session.directory().sets.iter().any(|set| set.name == args.actor.set);
         let why = if is_known { why_missing(batch.keep_ms) } else { format!("no set `{}`", args.actor.set) };
-        let causes = Vec::from_iter([why].into_iter().chain(unflushed));
+        let is_of_deleted = is_known
+            && !args.deleted
+            && searcher.find(Search { with_deleted: true, ..search }).await.is_ok_and(|it| !it.records.is_empty());
+        let hint = is_of_deleted.then(|| "a deleted set of this name has a record, which --deleted shows".to_owned());
+        let causes = Vec::from_iter([why].into_iter().chain(hint).chain(unflushed));
         return Err(CtlError::refused(attempt, causes.join("; ")));
     };
     steps.reverse();
