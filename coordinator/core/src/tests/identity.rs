@@ -248,3 +248,22 @@ fn two_clusters_without_nodes_give_a_topic_different_ids() {
     assert_ne!(id(Rules::V4, 1), id(Rules::V4, 2));
     assert_eq!(id(Rules::V3, 1), id(Rules::V3, 2));
 }
+
+#[test]
+fn the_stored_log_and_snapshot_of_rules_4_have_the_same_identities() {
+    let mut replayed = ClusterState::default();
+    for (index, line) in (1..).zip(include_str!("../../../../tests/fixtures/rules-4/log.txt").lines()) {
+        let bytes = (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap());
+        let outcome = replayed.apply(index, &Command::from_bytes(&Vec::from_iter(bytes)).unwrap());
+        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome}");
+    }
+    let stored =
+        ClusterState::from_snapshot(include_bytes!("../../../../tests/fixtures/rules-4/snapshot.bin")).unwrap();
+    assert_eq!((stored.border_views(0), stored.topic_infos()), (replayed.border_views(0), replayed.topic_infos()));
+    for state in [stored, replayed] {
+        assert_eq!((state.rules(), state.check_upgraded("it")), (Rules::V4, Ok(())));
+        assert_eq!(lineage(&state, "shop/a").qualify("shop/a"), "shop/a@8f08bb3deb6.5b32c3ecf854");
+        let deleted = state.credential_view().deleted_tenant("shop").unwrap();
+        assert_eq!((deleted.generation(), deleted.deleted_ms), (2, 20));
+    }
+}

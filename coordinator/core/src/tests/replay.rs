@@ -1,4 +1,5 @@
 //! A log means the same in every release (C1): long random histories lead to the snapshots and replies that they led to in 5e14d803.
+//! Those that reach rules 4 have digests of their own.
 //!
 //! The seeds are fixed, because the digests were recorded for them. `docs/internals/formats.md` says when a digest may change.
 
@@ -19,6 +20,7 @@ use std::collections::BTreeSet;
 
 /// A line for each history: its seed, and the digests of its snapshots and of its replies.
 const RECORDED: &str = include_str!("replay/digests.txt");
+const RECORDED_RULES_4: &str = include_str!("replay/digests-4.txt");
 const RECORDS: u64 = 1500;
 /// Histories of the fast tier.
 const FAST: usize = 3;
@@ -137,7 +139,8 @@ fn assert_as_recorded(recorded: &[&str]) -> BTreeSet<&'static str> {
 
 #[test]
 fn histories_of_every_command_lead_to_the_recorded_snapshots_and_replies() {
-    let seen = assert_as_recorded(&Vec::from_iter(RECORDED.lines().take(FAST)));
+    let mut seen = assert_as_recorded(&Vec::from_iter(RECORDED.lines().take(FAST)));
+    seen.extend(assert_as_recorded(&Vec::from_iter(RECORDED_RULES_4.lines().take(FAST))));
     let missing = Vec::from_iter(kinds::all().filter(|kind| !seen.contains(kind)));
     assert!(missing.is_empty(), "no history has {missing:?}");
 }
@@ -146,6 +149,13 @@ fn histories_of_every_command_lead_to_the_recorded_snapshots_and_replies() {
 #[ignore = "full tier: seeds"]
 fn full_seeds_more_histories_lead_to_the_recorded_snapshots_and_replies() {
     let recorded = Vec::from_iter(RECORDED.lines().skip(FAST));
+    assert!(!assert_as_recorded(&recorded).is_empty());
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
+fn full_seeds_more_histories_under_rules_4_lead_to_the_recorded_snapshots_and_replies() {
+    let recorded = Vec::from_iter(RECORDED_RULES_4.lines().skip(FAST));
     assert!(!assert_as_recorded(&recorded).is_empty());
 }
 

@@ -29,6 +29,7 @@ const NODES: [&str; 5] = ["n0", "n1", "n2", "n3", "n4"];
 const SETS: [&str; 7] = ["a", "b", "c", "d", "e", "shop/a", "shop/b"];
 const WIDE_TYPE: &str = "wave";
 const SECOND_NS: u64 = 1_000_000_000;
+const RULES_4_SEED_MIN: u64 = 400;
 
 /// SplitMix64. The digests must not depend on the version of a library.
 struct Rng(u64);
@@ -67,8 +68,8 @@ fn store(id: &str) -> StoreReport {
 pub struct History {
     pub replica: Replica,
     rng: Rng,
-    /// The records from which rules 2 and 3 are proposed.
-    upgrades: [u64; 2],
+    /// The records from which rules 2, 3 and 4 are proposed.
+    upgrades: [u64; 3],
     balancer: Balancer,
     scheduler: Scheduler,
     now_ns: u64,
@@ -103,12 +104,19 @@ const ACTIONS: &[Action] = &[
     (7, Rules::V3, History::use_topic),
     (3, Rules::V3, History::change_credential),
     (4, Rules::V3, History::change_tenant),
+    (2, Rules::V4, History::upgrade_node),
+    (2, Rules::V4, History::replace_tenant),
 ];
 
 impl History {
-    /// One history in three goes through the upgrades slowly.
+    /// One history in three goes through the upgrades slowly. Those of seeds below [`RULES_4_SEED_MIN`] stay at rules 3.
     pub fn new(seed: u64, replica: Replica) -> Self {
-        let upgrades = if seed.is_multiple_of(3) { [250, 600] } else { [0, 0] };
+        let upgrades = match (seed >= RULES_4_SEED_MIN, seed.is_multiple_of(3)) {
+            (false, true) => [250, 600, u64::MAX],
+            (false, false) => [0, 0, u64::MAX],
+            (true, true) => [100, 200, 700],
+            (true, false) => [0, 0, 0],
+        };
         let (balancer, scheduler, is_current) = Default::default();
         let (rng, checkpoint, last) = (Rng(seed), None, None);
         let mut history = Self { replica, rng, upgrades, balancer, scheduler, now_ns: 0, checkpoint, last, is_current };
@@ -117,7 +125,7 @@ impl History {
     }
 
     pub fn step(&mut self) {
-        let due = [Rules::V2, Rules::V3].into_iter().zip(self.upgrades);
+        let due = [Rules::V2, Rules::V3, Rules::V4].into_iter().zip(self.upgrades);
         if let Some((rules, _)) =
             due.rev().find(|&(rules, at)| rules > self.state().rules() && at <= self.replica.index)
         {
@@ -235,8 +243,15 @@ impl History {
             packed_journal: is_current,
             tables: if is_current { tables.into() } else { Vec::new() },
             wide_types: Vec::from_iter(is_current.then_some(wide)),
-            rules: 0,
+            rules: if self.state().rules() >= Rules::V4 && !self.rng.one_in(12) { 4 } else { 0 },
         }
+    }
+
+    fn upgrade_node(&mut self) -> Option<()> {
+        let waiting = self.replica.state.alive().filter(|member| !member.is_upgraded());
+        let incarnation = self.rng.any(waiting.map(|member| member.incarnation))?;
+        self.place(PlacementCommand::Upgraded { incarnation });
+        None
     }
 
     fn disturb_node(&mut self) -> Option<()> {
@@ -635,6 +650,18 @@ impl History {
                 holder,
                 messages_per_s: self.rng.rarely(2, [1, 500]),
             }),
+        };
+        self.request(CommandBody::Security(command));
+        None
+    }
+
+    /// The tenant `risk` never has sets, so it can always be deleted.
+    fn replace_tenant(&mut self) -> Option<()> {
+        let (name, holder) = ("risk".to_owned(), Holder { role: Role::Client, name: "risk/ingest".into() });
+        let command = match self.rng.below(5) {
+            0 => SecurityCommand::Change(CredentialChange::Limit { holder, messages_per_s: Some(500) }),
+            1 | 2 => SecurityCommand::Tenant(TenantChange::Delete { name }),
+            _ => SecurityCommand::Tenant(TenantChange::Apply(TenantSpec { name, ..TenantSpec::default() })),
         };
         self.request(CommandBody::Security(command));
         None

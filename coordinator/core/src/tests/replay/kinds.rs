@@ -118,6 +118,8 @@ const SITUATIONS: &[Situation] = &[
     ("a topic with messages", |state| state.topic_infos().iter().any(|topic| topic.end > 0)),
     ("a restored topic", |state| state.topic_infos().iter().any(|topic| !topic.restored_from.is_empty())),
     ("a set of a tenant", |state| state.sets().any(|set| set.name().starts_with("shop/"))),
+    ("a set with a lineage", |state| state.sets().any(|set| !set.definition.lineage.is_default())),
+    ("a tenant with a deleted one's name", |state| state.tenant_infos().iter().any(|tenant| tenant.predecessors > 0)),
     ("a grant", |state| state.tenant_infos().iter().any(|tenant| !tenant.grants.is_empty())),
     ("a set within an operator's quota", |state| {
         state.tenant_infos().iter().flat_map(|tenant| &tenant.credentials).any(|(_, _, reserved)| reserved.sets > 0)
