@@ -129,6 +129,7 @@ impl Coordinator {
                 lease_ms,
                 timing,
                 link,
+                rules_newest,
                 node_processes,
             } = config;
             let endpoint = Endpoint::bind(&env, listen, identity, link)?;
@@ -140,6 +141,7 @@ impl Coordinator {
             let opened = env.run_blocking(move || Store::open(&disk, &data_dir, &owner, new_id)).await?;
             let transport = Arc::new(LinkTransport::start(&env, &endpoint, &name, &peers));
             let group = Arc::new(Group::start(&env, &cluster, &name, &peers, timing, opened, transport).await?);
+            group.hold_rules(rules_newest);
             let leases = Arc::new(Leases::default());
             let metrics = Arc::new(Metrics::new().map_err(|e| CoordinatorError::Config(e.to_string()))?);
             metrics.endpoint.get_or_init(|| endpoint.monitor());
@@ -248,7 +250,7 @@ async fn serve(connection: Connection, service: Arc<Service>) {
     let key = connection.peer_key().map(str::to_owned);
     let tenancy = peer.tenancy().clone();
     let scope = Scope { tenant: tenancy.tenant().to_owned(), sets: tenancy.sets, topics: tenancy.topics };
-    let claims = Claims { scope, is_for_all: tenancy.is_for_all };
+    let claims = Claims { scope, is_for_all: tenancy.is_for_all, issued_ms: connection.peer_issued_ms() };
     let caller = Arc::new(Caller { role, name: peer.full_name(), key, claims });
     let (env, revoked) = (service.env.clone(), Arc::new(Notify::new()));
     let refused = revoked.clone();

@@ -20,6 +20,7 @@ use crate::rules::Rules;
 use crate::tables::NodeTables;
 use crate::validate;
 use ringfleet_abi::Incarnation;
+use ringfleet_abi::hash::fnv1a64;
 use ringfleet_abi::limits::SHARDS_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::durability::StoreReport;
@@ -106,6 +107,18 @@ impl Member {
         self.store().is_some_and(|own| own.id == store.id) || self.placement.opened_stores.contains(&store.id)
     }
 
+    /// Whether it implements the features of [`Rules::V4`]. Never under earlier rules.
+    #[must_use]
+    pub const fn is_upgraded(&self) -> bool {
+        self.placement.upgraded
+    }
+
+    /// Whether [`PlacementCommand::Upgraded`](super::PlacementCommand::Upgraded) would change it.
+    #[must_use]
+    pub const fn is_upgradable(&self) -> bool {
+        self.placement.packed_journal && !self.placement.upgraded
+    }
+
     /// Key texts came with data protocol 5 and store format 2, which is what the node has announced in its join.
     pub(super) fn keeps_key_texts(&self) -> bool {
         self.placement.packed_journal
@@ -126,6 +139,8 @@ pub(crate) struct Join<'a> {
     pub(crate) large_clusters: bool,
     /// Whether it joins under [`Rules::V3`] with data protocol 5.
     pub(crate) is_current: bool,
+    /// Whether it also joins under [`Rules::V4`], and implements their features.
+    pub(crate) is_upgraded: bool,
 }
 
 impl<'a> Join<'a> {
@@ -143,6 +158,7 @@ impl<'a> Join<'a> {
             packed_journal,
             tables,
             wide_types,
+            rules: implemented,
         } = body
         else {
             return None;
@@ -155,7 +171,20 @@ impl<'a> Join<'a> {
         }
         let (boot, store, large_clusters) = (*boot, store.as_ref(), *large_clusters);
         let tables = if rules >= Rules::V3 { &tables[..] } else { &[] };
-        Some(Self { name, boot, data_addr, http_addr, devices, types, store, tables, large_clusters, is_current })
+        let is_upgraded = is_current && rules >= Rules::V4 && *implemented >= Rules::V4 as u16;
+        Some(Self {
+            name,
+            boot,
+            data_addr,
+            http_addr,
+            devices,
+            types,
+            store,
+            tables,
+            large_clusters,
+            is_current,
+            is_upgraded,
+        })
     }
 }
 
@@ -227,6 +256,17 @@ impl Members {
         self.alive().flat_map(|member| member.boot.to_le_bytes())
     }
 
+    /// Differs between records and between clusters, also without a live node unless `request_ms` is 0. It fits the numbers of JSON.
+    pub(crate) fn unique(&self, index: u64, request_ms: u64) -> u64 {
+        let time = request_ms.to_le_bytes().into_iter().filter(|_| request_ms != 0);
+        fnv1a64(&Vec::from_iter(time.chain(index.to_le_bytes()).chain(self.boots()))) >> 16
+    }
+
+    /// Whether [`Self::check_upgraded`] passes.
+    pub(crate) fn are_upgraded(&self, rules: Rules) -> bool {
+        rules >= Rules::V4 && self.alive().all(Member::is_upgraded)
+    }
+
     /// The live nodes that have not announced data protocol 5, which they do with the flag `packed_journal` of their join.
     fn outdated(&self) -> Option<String> {
         let old = self.alive().filter(|member| !member.placement.packed_journal);
@@ -240,6 +280,19 @@ impl Members {
         let message = format!(
             "{feature} needs every node at data protocol 5, and started after the coordinators were upgraded; waiting for {old}"
         );
+        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+    }
+
+    /// Refuses `feature` unless [`Rules::V4`] are in effect, and every live node implements their features.
+    pub(crate) fn check_upgraded(&self, feature: &str, rules: Rules) -> Result<(), Refusal> {
+        if rules < Rules::V4 {
+            return Err(Refusal::upgrade_required(feature));
+        }
+        let old: BTreeSet<&str> = self.alive().filter(|it| !it.is_upgraded()).map(|it| it.name.as_str()).collect();
+        if old.is_empty() {
+            return Ok(());
+        }
+        let message = format!("{feature} needs every node upgraded; waiting for {}", list(old));
         Err(Refusal::new(RefusalCode::UpgradeRequired, message))
     }
 
@@ -285,6 +338,7 @@ impl Members {
         placement.profile.store = store.cloned();
         placement.profile.large_clusters = join.large_clusters;
         placement.packed_journal = join.is_current;
+        placement.upgraded = join.is_upgraded;
         self.last_id = self.last_id.max(node);
         self.by_id.insert(
             node,
@@ -338,6 +392,9 @@ impl Placement {
         }
         if !join.is_current && rules >= Rules::V3 {
             self.check_no_wide_set(name)?;
+        }
+        if !join.is_upgraded {
+            self.check_no_provenance_by_lineage(name)?;
         }
         Ok(None)
     }

@@ -22,6 +22,14 @@ use ringfleet_control::{
 };
 
 impl ClusterState {
+    /// Whether rules 4 are in effect, and every live node implements their features.
+    ///
+    /// # Errors
+    /// `upgrade_required`, which names `feature` and what it waits for.
+    pub fn check_upgraded(&self, feature: &str) -> Result<(), Refusal> {
+        self.placement.members().check_upgraded(feature, self.rules)
+    }
+
     // ---- views ----
 
     /// What nodes and clients need to route and to fence.
@@ -471,6 +479,12 @@ impl ClusterState {
     /// `unsupported_tenant`.
     pub fn check_tenant(&self, name: &str) -> Result<(), Refusal> {
         self.security.tenants().check_exists(name)
+    }
+
+    /// When the last tenant of this name was deleted under rules 4, if none has the name now.
+    #[must_use]
+    pub fn tenant_vacant_since_ms(&self, name: &str) -> Option<u64> {
+        self.security.tenants().vacant_since_ms(name)
     }
 
     /// The tenants: `default`, and then the others by name.
