@@ -14,6 +14,7 @@ use crate::steward::Leases;
 use prometheus::{
     Encoder, Gauge, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector,
 };
+use ringfleet_control::upkeep::JobId;
 use ringfleet_coordinator_core::LeaseTable;
 use ringfleet_coordinator_core::query::Liveness;
 use ringfleet_link::{LinkHealth, LinkMonitor};
@@ -28,6 +29,8 @@ pub struct Metrics {
     pub requests: IntCounterVec,
     /// Requests that a role may not make.
     pub denied: IntCounter,
+    /// Jobs on the store that nodes have reported as failed, by kind.
+    pub upkeep_failures: IntCounterVec,
     /// Bytes of answers to who follows the placement.
     pub view_bytes: IntCounter,
     /// Whole views that clients were told to ask for again.
@@ -121,6 +124,14 @@ impl Metrics {
                 "ringfleet_coordinator_requests_denied_total",
                 "Requests denied for the caller's role or a revocation.",
             )?,
+            upkeep_failures: register(
+                &registry,
+                IntCounterVec::new(
+                    Opts::new("ringfleet_coordinator_upkeep_failures_total", "Jobs on the store that have failed."),
+                    &["kind"],
+                ),
+            )
+            .inspect(|failures| JobId::KINDS.iter().for_each(|kind| _ = failures.with_label_values(&[kind])))?,
             view_bytes: counter(
                 "ringfleet_coordinator_view_bytes_total",
                 "Bytes sent to placement watchers, as deltas or full directories.",

@@ -152,6 +152,7 @@ impl Coordinator {
                 metrics,
                 views: Views::default(),
                 refusals: Refusals::default(),
+                duties: Default::default(),
             });
             let mut tasks = vec![env.spawn("accept", accept(env.clone(), listener, service.clone())).abort_on_drop()];
             let http_addr = match http {

@@ -7,11 +7,13 @@ use crate::security::SecurityCommand;
 use crate::tables::TableCommand;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_control::audit::Origin;
+use ringfleet_control::backup::ImportStep;
 use ringfleet_control::durability::{GroupEvent, StoreReport};
 use ringfleet_control::encoding::{self, INFLATED_BYTES_MAX, Root};
 use ringfleet_control::node::Released;
 use ringfleet_control::tables::TypeTables;
 use ringfleet_control::topics::TopicVerb;
+use ringfleet_control::upkeep::UpkeepReport;
 use ringfleet_control::{
     ActorSet, DeviceReport, PlacementPolicy, Refusal, RefusalCode, Role, SetChange, SetDefinition, TypeReport,
 };
@@ -168,6 +170,10 @@ record! {
         Topic(TopicVerb),
         /// Credentials and the audit log.
         Security(SecurityCommand),
+        /// A node has done a job on the store.
+        Upkeep(UpkeepReport),
+        /// An operator imports another cluster's security backup.
+        Import(ImportStep),
     }
 }
 
@@ -246,7 +252,8 @@ impl CommandBody {
             Self::ApplySetWithPolicy { policy, .. } => !policy.lineage.is_default(),
             _ => false,
         };
-        has_lineage || matches!(self, Self::Placement(PlacementCommand::Upgraded { .. }))
+        has_lineage
+            || matches!(self, Self::Placement(PlacementCommand::Upgraded { .. }) | Self::Upkeep(_) | Self::Import(_))
     }
 
     /// The set that it applies.
@@ -393,6 +400,8 @@ impl std::fmt::Display for Command {
             CommandBody::Security(SecurityCommand::Change(_)) => f.write_str("a change of a credential"),
             CommandBody::Security(SecurityCommand::Tenant(_)) => f.write_str("a change of a tenant"),
             CommandBody::Security(_) => f.write_str("an entry of the audit log"),
+            CommandBody::Upkeep(_) => f.write_str("a report on the store"),
+            CommandBody::Import(_) => f.write_str("the import of a security backup"),
             CommandBody::Placement(command) => f.write_str(command.name()),
             CommandBody::ApplySet { document } | CommandBody::ApplySetWithPolicy { document, .. } => {
                 write!(f, "apply_set {}", document.metadata.name)

@@ -4,10 +4,10 @@
 //! ```text
 //!   log record (index, Command) --> ClusterState::apply --> Outcome        same log, same state, on every replica
 //!                                        |
-//!              placement, groups, tables, topics, security                 BTreeMaps only: iteration order is fixed
+//!              placement, groups, tables, topics, security, upkeep         BTreeMaps only: iteration order is fixed
 //! ```
 //!
-//! Each of the five parts keeps its state in private fields, and borrows what it needs of the others.
+//! Each of the six parts keeps its state in private fields, and borrows what it needs of the others.
 //!
 //! | module | what it holds |
 //! |---|---|
@@ -18,6 +18,7 @@
 //! | `tables` | shared tables: versions, switches, and what nodes hold |
 //! | `topics` | durable topics: logs and subscribers (C5) |
 //! | `security` | sessions, credentials, tenants and the audit logs (C11) |
+//! | `upkeep` | the stores: security backups, transfers, and retention without a group |
 //! | [`changes`] | which parts of the view changed last |
 //! | [`operations`] | outcomes by operation id, so that a retry gets the same answer (C4) |
 //! | [`rules`] | versions of what a record means |
@@ -59,6 +60,7 @@ pub mod state;
 #[doc(hidden)]
 pub mod tables;
 mod topics;
+mod upkeep;
 pub mod validate;
 mod work;
 

@@ -1,6 +1,6 @@
 //! Metrics of durable topics. They come from the replicated state, so every coordinator reports the same.
 
-use prometheus::{GaugeVec, Opts, Registry};
+use prometheus::{GaugeVec, IntCounterVec, Opts, Registry};
 use ringfleet_coordinator_core::ClusterState;
 
 use super::register;
@@ -10,6 +10,7 @@ pub(super) struct TopicMetrics {
     end: GaugeVec,
     bytes: GaugeVec,
     lag: GaugeVec,
+    expired: IntCounterVec,
 }
 
 impl TopicMetrics {
@@ -24,12 +25,23 @@ impl TopicMetrics {
                 "Messages beyond a named subscriber's committed offset.",
                 &["topic", "subscriber"],
             )?,
+            expired: register(
+                registry,
+                IntCounterVec::new(
+                    Opts::new(
+                        "ringfleet_coordinator_topic_expired_unread_total",
+                        "Messages that expired before a named subscriber committed them.",
+                    ),
+                    &["topic", "subscriber"],
+                ),
+            )?,
         })
     }
 
     /// Replaces every series, so that those of a deleted topic or subscriber disappear.
     pub(super) fn update(&self, state: &ClusterState) {
         [&self.start, &self.end, &self.bytes, &self.lag].iter().for_each(|gauge| gauge.reset());
+        self.expired.reset();
         for topic in state.topic_infos() {
             let name = topic.spec.name.as_str();
             for (gauge, value) in [(&self.start, topic.start), (&self.end, topic.end), (&self.bytes, topic.bytes)] {
@@ -38,6 +50,7 @@ impl TopicMetrics {
             for subscriber in &topic.subscribers {
                 let lag = topic.end.saturating_sub(subscriber.offset);
                 self.lag.with_label_values(&[name, subscriber.name.as_str()]).set(lag as f64);
+                self.expired.with_label_values(&[name, subscriber.name.as_str()]).inc_by(subscriber.expired);
             }
         }
     }

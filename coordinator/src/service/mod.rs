@@ -15,11 +15,13 @@ mod placement;
 mod security;
 mod tables;
 mod topics;
+mod upkeep;
 mod views;
 
 use origin::Operation;
 pub(crate) use placement::Balancing;
 pub use security::Refusals;
+pub use upkeep::Duties;
 use views::News;
 pub use views::Views;
 
@@ -79,6 +81,8 @@ pub struct Service {
     pub views: Views,
     /// Refusals of access, for the audit log.
     pub refusals: Refusals,
+    /// Jobs on the store.
+    pub duties: Duties,
 }
 
 /// What comes of a request that does not fail.
@@ -161,6 +165,7 @@ impl Service {
             (None, None, Some(SecurityVerb::Tenant(_))) => (action, Some("change tenants, grants or quotas")),
             (None, None, Some(SecurityVerb::Revocations)) => ("list_revocations", Some("list revocations")),
             (None, None, Some(SecurityVerb::Audit { .. })) => ("read_audit", Some("read the audit log")),
+            (None, None, Some(SecurityVerb::Stores)) => ("list_stores", Some("list the stores")),
             (None, None, Some(SecurityVerb::Announce { .. })) => (action, Some(action)),
             (None, None, Some(SecurityVerb::Report(_))) if caller.role == Role::Coordinator => (action, None),
             _ => (action, Some(verb.name())),
@@ -172,7 +177,13 @@ impl Service {
         let scope = self.cross_border(caller, &mut request).await?;
         // Anew, so that the audit log has the full names.
         let operation = Operation::of(caller, &request, self.env.wall_ms());
+        let deadline = self.deadline(request.deadline_ms);
+        let is_audit = matches!(request.security.as_deref(), Some(SecurityVerb::Audit { .. }));
         let said = self.admin(caller, scope.as_ref(), &operation, request).await?;
+        // What a caller has been told should outlast the coordinators.
+        if change.is_some() || is_audit {
+            self.await_backups(deadline).await;
+        }
         // As for nodes. The state machine has checked a change, in the order of the log.
         if change.is_none() {
             self.check_certificate(caller, action, target).await?;

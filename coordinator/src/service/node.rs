@@ -175,6 +175,9 @@ impl Service {
                 self.record_refusals(caller, refusals, self.deadline(deadline_ms)).await?;
                 Ok(NodeAnswer::Done { index: self.group.published().state().view_index() })
             }
+            NodeRequest::Upkeep { incarnation, call, deadline_ms } => {
+                self.upkeep(caller, incarnation, call, self.deadline(deadline_ms)).await
+            }
             NodeRequest::LookupSession { incarnation, session, deadline_ms } => {
                 self.confirm(self.deadline(deadline_ms), "lookup_session").await?;
                 self.own(caller, incarnation)?;

@@ -2,6 +2,7 @@
 
 use super::Caller;
 use ringfleet_control::audit::{DETAIL_BYTES_MAX, Origin, TEXT_BYTES_MAX, clip};
+use ringfleet_control::backup::ImportStep;
 use ringfleet_control::credentials::{Credential, CredentialChange, SecurityVerb};
 use ringfleet_control::durability::RestoreRequest;
 use ringfleet_control::tables::TableVerb;
@@ -147,7 +148,17 @@ fn of_credential(verb: &SecurityVerb) -> Option<Change<'_>> {
         }
         SecurityVerb::Tenant(TenantChange::Quota { holder, quota }) => to("quota", holder, json!(quota)),
         SecurityVerb::Announce { action, target } => to(action, target, Value::Null),
-        SecurityVerb::View { .. }
+        SecurityVerb::Import(ImportStep::Finish(import)) => {
+            let policy = &import.policy;
+            let (revocations, tenants, grants) = (policy.revocations.len(), policy.tenants.len(), policy.grants.len());
+            let detail =
+                json!({ "revocations": revocations, "tenants": tenants, "grants": grants, "without": import.without });
+            to("import_security", &import.folder, detail)
+        }
+        SecurityVerb::Import(ImportStep::Page(..))
+        | SecurityVerb::Stores
+        | SecurityVerb::KnowsFolder(_)
+        | SecurityVerb::View { .. }
         | SecurityVerb::Revocations
         | SecurityVerb::Tenants
         | SecurityVerb::Audit { .. }

@@ -4,6 +4,7 @@ use super::node::odd;
 use super::origin::Operation;
 use super::{Caller, Service};
 use ringfleet_control::audit::{REPORT_REFUSALS_MAX, Refused};
+use ringfleet_control::backup::ImportStep;
 use ringfleet_control::credentials::{CredentialChange, SecurityAnswer, SecurityVerb};
 use ringfleet_control::refusals::RefusalMeter;
 use ringfleet_control::tenants::TenantChange;
@@ -99,6 +100,15 @@ impl Service {
                 self.confirm(deadline, "tenants").await?;
                 Ok(SecurityAnswer::Tenants(published.state().tenant_infos()))
             }
+            SecurityVerb::Stores => {
+                self.confirm(deadline, "stores").await?;
+                Ok(SecurityAnswer::Stores(self.stores()))
+            }
+            SecurityVerb::KnowsFolder(prefix) => {
+                self.confirm(deadline, "restore").await?;
+                Ok(SecurityAnswer::KnowsFolder(published.state().knows_folder(&prefix)))
+            }
+            SecurityVerb::Import(step) => self.import(caller, operation, step, deadline).await,
             SecurityVerb::View { have_version } => {
                 self.confirm(deadline, "credentials").await?;
                 let state = published.state();
@@ -141,6 +151,28 @@ impl Service {
             return Err(Failure::refused(RefusalCode::BadRequest, message));
         }
         self.change_security(operation, SecurityCommand::Change(change), deadline).await
+    }
+
+    async fn import(
+        &self,
+        caller: &Caller,
+        operation: &Operation,
+        step: ImportStep,
+        deadline: Instant,
+    ) -> Result<SecurityAnswer, Failure> {
+        let own = caller.credential();
+        let command = match &step {
+            ImportStep::Page(..) => Command::plain(CommandBody::Import(step)),
+            ImportStep::Finish(import) if import.policy.revocations.iter().any(|it| it.credential.covers(&own)) => {
+                let message = format!("the backup says that {}; use another operator's", own.revoked());
+                return Err(Failure::refused(RefusalCode::BadRequest, message));
+            }
+            ImportStep::Finish(_) => operation.command(CommandBody::Import(step)),
+        };
+        match self.propose(command, deadline).await? {
+            Outcome::Set { change, .. } => Ok(SecurityAnswer::Done { changed: change != SetChange::Unchanged }),
+            other => Err(odd(&other)),
+        }
     }
 
     async fn change_security(

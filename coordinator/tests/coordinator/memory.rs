@@ -214,6 +214,7 @@ impl Cluster {
             metrics: Arc::new(Metrics::new().unwrap()),
             views: Views::default(),
             refusals: Default::default(),
+            duties: Default::default(),
         });
         self.net.services.lock().unwrap().insert(name.into(), Arc::downgrade(&service));
         let (fatal, told) = tokio::sync::watch::channel(None);

@@ -174,7 +174,7 @@ impl NodeRequest {
             NodeRequest::WatchView { .. } => Verb::WatchView,
             NodeRequest::ReportReleased { .. } => Verb::ReportReleased,
             NodeRequest::ReportDevice { .. } => Verb::ReportDevice,
-            NodeRequest::ReportGroup { .. } => Verb::ReportGroup,
+            NodeRequest::ReportGroup { .. } | NodeRequest::Upkeep { .. } => Verb::ReportGroup,
             NodeRequest::LookupSession { .. } => Verb::LookupSession,
             NodeRequest::Leave { .. } | NodeRequest::Drain { .. } => Verb::Leave,
             NodeRequest::ReportMigrations { .. }

@@ -1,8 +1,10 @@
 //! What the cluster says about single credentials: which are revoked, and how fast they may send (C11).
 
 use super::audit::{AuditLog, AuditPage, Refused};
+use super::backup::ImportStep;
 use super::identity::TenantIdentity;
 use super::tenants::{TenantChange, TenantInfo, tenant_of};
+use super::upkeep::StoreInfo;
 use super::{Role, Verb};
 use std::fmt;
 
@@ -196,6 +198,12 @@ wire! {
         Tenant(TenantChange),
         /// The tenants.
         Tenants,
+        /// The stores, and how far their security backups are. Only administrators are told of any.
+        Stores,
+        /// Whether a restore from this folder needs no import.
+        KnowsFolder(String),
+        /// Take over another cluster's security backup.
+        Import(ImportStep),
     }
 }
 
@@ -206,7 +214,8 @@ impl SecurityVerb {
         match self {
             Self::Change(_) | Self::Announce { .. } | Self::Tenant(_) => Verb::Apply,
             Self::View { .. } | Self::Tenants => Verb::Types,
-            Self::Revocations | Self::Audit { .. } => Verb::Status,
+            Self::Revocations | Self::Audit { .. } | Self::Stores => Verb::Status,
+            Self::KnowsFolder(_) | Self::Import(_) => Verb::Restore,
             Self::Report(_) => Verb::OpenSession,
         }
     }
@@ -228,5 +237,9 @@ wire! {
         Audit(AuditPage),
         /// By name.
         Tenants(Vec<TenantInfo>),
+        /// By identity.
+        Stores(Vec<StoreInfo>),
+        /// Whether the cluster knows the folder.
+        KnowsFolder(bool),
     }
 }

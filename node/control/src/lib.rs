@@ -34,6 +34,7 @@
 //! | [`tenants`] | Full names, scopes, grants and quotas (C11) |
 //! | [`identity`] | What tells a tenant or a set from an earlier one of its name (C11) |
 //! | [`audit`], [`refusals`] | The audit logs, and refusals on their way there |
+//! | [`upkeep`], [`backup`] | Jobs on the store outside checkpoints, and the security backup |
 //! | [`limits`] | Bounds on names and lists (C9) |
 //!
 //! These structs are the wire format, so ids are plain integers. Accessors return the newtypes of `ringfleet-abi`.
@@ -66,6 +67,7 @@ pub mod access;
 #[allow(missing_docs, reason = "rkyv derives helper structs of enum variants without docs")]
 pub mod admin;
 pub mod audit;
+pub mod backup;
 pub mod change;
 pub mod clock;
 pub mod codec;
@@ -97,6 +99,7 @@ mod supplement;
 pub mod tables;
 pub mod tenants;
 pub mod topics;
+pub mod upkeep;
 pub mod view;
 
 pub use access::{Role, Verb, allowed};

@@ -230,6 +230,15 @@ wire! {
             /// How long to wait for the answer.
             deadline_ms: u32,
         },
+        /// Asks for a job on the store, or reports on one. Coordinators of release 5e14d803 refuse it.
+        Upkeep {
+            /// Who.
+            incarnation: u64,
+            /// What.
+            call: super::upkeep::UpkeepCall,
+            /// How long to wait for the answer, besides the call's own wait.
+            deadline_ms: u32,
+        },
     }
 }
 
@@ -366,6 +375,8 @@ wire! {
         Borders(super::tenants::BorderViews),
         /// To a watch: the sets that have `spec.provenance`, each with it in milliseconds.
         Provenance(Vec<(u16, u64)>),
+        /// To a call about upkeep.
+        Upkeep(super::upkeep::UpkeepAnswer),
     }
 }
 

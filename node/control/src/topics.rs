@@ -54,6 +54,12 @@ wire! {
         pub offset: u64,
         /// Rises each time that the name is opened in this cluster. Only the last holder can commit.
         pub epoch: u64,
+        /// How many messages have expired before it committed them.
+        #[serde(default, skip_serializing_if = "super::placement::is_default")]
+        pub expired: u64,
+        /// Unix time at which the last of those expired.
+        #[serde(default, skip_serializing_if = "super::placement::is_default")]
+        pub expired_ms: u64,
     }
 }
 

@@ -73,6 +73,17 @@ impl Groups {
         Ok(Outcome::Requested { index })
     }
 
+    /// The name, folder and store of each group.
+    pub(crate) fn homes(&self) -> impl Iterator<Item = (&str, &str, &StoreReport)> {
+        self.by_name.iter().map(|(name, group)| (name.as_str(), group.prefix.as_str(), &group.store))
+    }
+
+    /// Each group with its store, and with the one that it moves to.
+    pub(crate) fn stores(&self) -> impl Iterator<Item = (&str, &StoreReport)> {
+        let groups = self.by_name.iter();
+        groups.flat_map(|(name, group)| group.moving_to.iter().chain([&group.store]).map(|it| (name.as_str(), it)))
+    }
+
     /// Whether a group uses the store with this identity, or moves to it.
     pub(crate) fn has_store(&self, id: &str) -> bool {
         let mut stores = self.by_name.values().flat_map(|group| group.moving_to.iter().chain([&group.store]));

@@ -79,7 +79,8 @@ impl Group {
         let senders = uploads.filter(|upload| !upload.is_quiet).map(|upload| upload.part.incarnation).collect();
         self.history = (cx.rules >= Rules::V3).then_some(History::new(senders));
         let is_moving = self.cut.as_ref().is_some_and(|cut| cut.is_moving);
-        let has_new_home = cx.topics.commit(index, &manifest.topics, firsts);
+        let time_ms = (cx.rules >= Rules::V4).then_some(manifest.time_ms);
+        let has_new_home = cx.topics.commit(index, &manifest.topics, firsts, time_ms);
         self.commit(index, manifest, digest, self.keep(cx.placement));
         // An older node that has just gone may come back, so it counts while a checkpoint of its time is retained.
         let oldest = self.checkpoints.first().map_or(index, |info| info.checkpoint.id);

@@ -104,7 +104,13 @@ impl Member {
     }
 
     pub(crate) fn has_store(&self, store: &StoreReport) -> bool {
-        self.store().is_some_and(|own| own.id == store.id) || self.placement.opened_stores.contains(&store.id)
+        self.has_store_id(&store.id)
+    }
+
+    /// Whether it was started with the store of this identity, or has opened that since.
+    #[must_use]
+    pub fn has_store_id(&self, id: &str) -> bool {
+        self.store().is_some_and(|own| own.id == id) || self.placement.opened_stores.iter().any(|opened| opened == id)
     }
 
     /// Whether it implements the features of [`Rules::V4`]. Never under earlier rules.

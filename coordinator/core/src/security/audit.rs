@@ -1,5 +1,7 @@
 //! The audit logs. The entry of a change is appended by the record that makes the change, so neither exists without the other.
 
+mod backup;
+
 use crate::command::Outcome;
 use ringfleet_control::SetChange;
 use ringfleet_control::audit::{
@@ -27,8 +29,17 @@ impl Chain {
         self.entries.back().map_or(self.base, |entry| entry.link)
     }
 
+    /// What the entry at this position follows.
+    fn before(&self, position: usize) -> Link {
+        position.checked_sub(1).map_or(self.base, |at| self.entries[at].link)
+    }
+
     fn append(&mut self, log: AuditLog, event: AuditEvent) {
-        self.entries.push_back(event.chained(log, self.head()));
+        self.push(event.chained(log, self.head()));
+    }
+
+    fn push(&mut self, entry: AuditEntry) {
+        self.entries.push_back(entry);
         if self.entries.len() > ENTRIES_KEPT
             && let Some(oldest) = self.entries.pop_front()
         {
@@ -49,12 +60,15 @@ record! {
     pub(crate) struct Audit {
         changes: Chain,
         refusals: Chain,
+        /// The same two of an import that is under way.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        staged: Option<Box<[Chain; 2]>>,
     }
 }
 
 impl Audit {
     pub(crate) fn is_empty(&self) -> bool {
-        self.changes.entries.is_empty() && self.refusals.entries.is_empty()
+        self.changes.entries.is_empty() && self.refusals.entries.is_empty() && self.staged.is_none()
     }
 
     fn chain(&self, log: AuditLog) -> &Chain {
@@ -73,8 +87,8 @@ impl Audit {
     /// The entries behind the one numbered `after`, or the oldest ones that are kept.
     pub(crate) fn page(&self, log: AuditLog, after: u64) -> AuditPage {
         let chain = self.chain(log);
-        let skipped = after.saturating_sub(chain.base.seq).min(chain.entries.len() as u64) as usize;
-        let previous = skipped.checked_sub(1).map_or(chain.base, |at| chain.entries[at].link);
+        let skipped = chain.entries.partition_point(|entry| entry.link.seq <= after);
+        let previous = chain.before(skipped);
         let entries = chain.entries.range(skipped..).take(PAGE_ENTRIES_MAX).cloned().collect();
         AuditPage { previous, entries, head: chain.head() }
     }

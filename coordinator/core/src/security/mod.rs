@@ -6,8 +6,10 @@
 //! | `credentials` | revocations and rate limits |
 //! | `tenants` | tenants, grants and quotas |
 //! | `audit` | the audit logs |
+//! | `backup` | all but the sessions, for a restore in another cluster |
 
 mod audit;
+mod backup;
 mod credentials;
 pub mod sessions;
 mod tenants;

@@ -12,6 +12,7 @@ use crate::rules::Rules;
 use crate::security::SecurityCommand;
 use crate::tables::{TableCommand, Tables};
 use crate::topics::Topics;
+use crate::upkeep::Upkeep;
 use crate::{groups, placement, security, tables, topics};
 use ringfleet_control::credentials::Holder;
 use ringfleet_control::durability::{GroupEvent, RestoreRequest};
@@ -95,6 +96,11 @@ impl ClusterState {
             CommandBody::Table(command) => self.execute_table(index, command),
             CommandBody::Topic(verb) => self.execute_topic(index, verb),
             CommandBody::Security(command) => self.execute_security(index, command),
+            CommandBody::Upkeep(report) => {
+                self.with_upkeep(index, |upkeep, cx| upkeep.reported(report, cx));
+                Ok(Outcome::Done)
+            }
+            CommandBody::Import(step) => self.import(index, step),
             CommandBody::OpenSession { role, name } => self.security.open_session(*role, name),
             CommandBody::KeepSession { session } => self.security.keep_session(*session),
             CommandBody::CloseSession { session } => Ok(self.security.close_session(*session)),
@@ -112,10 +118,12 @@ impl ClusterState {
         self.security.tenants_mut().sweep(self.placement.sets());
         self.with_tables(index, Tables::advance);
         self.with_groups(index, Groups::advance);
+        self.security.tenants_mut().attach_awaited(index, self.placement.sets(), &mut self.changes);
+        self.with_upkeep(index, Upkeep::advance);
     }
 
     /// Runs steps that may be refused after the first has changed the state, and then changes nothing.
-    fn atomically<T>(&mut self, steps: impl FnOnce(&mut Self) -> Result<T, Refusal>) -> Result<T, Refusal> {
+    pub(super) fn atomically<T>(&mut self, steps: impl FnOnce(&mut Self) -> Result<T, Refusal>) -> Result<T, Refusal> {
         let mut next = self.clone();
         let result = steps(&mut next)?;
         *self = next;
@@ -124,7 +132,7 @@ impl ClusterState {
 
     // ---- placement ----
 
-    fn with_placement<T>(
+    pub(super) fn with_placement<T>(
         &mut self,
         index: u64,
         call: impl FnOnce(&mut Placement, &mut placement::Context<'_>) -> T,
@@ -209,7 +217,9 @@ impl ClusterState {
             }
             GroupCommand::Checkpoint { group } => return self.groups.request_checkpoint(index, group),
             GroupCommand::Restore(request) => return self.atomically(|next| next.restore(index, request)),
-            GroupCommand::Move { group, to } => return self.groups.begin_move(index, group, to),
+            GroupCommand::Move { group, to } => {
+                return self.groups.begin_move(index, group, to).inspect(|_| self.upkeep.retry(&to.id));
+            }
             GroupCommand::Due { group, after } => self.groups.checkpoint_due(group, *after),
             GroupCommand::TimedOut { group, checkpoint } => self.groups.checkpoint_timed_out(index, group, *checkpoint),
             GroupCommand::Evacuate { group, incarnation } => {

@@ -24,6 +24,7 @@ impl ClusterState {
             tables: self.tables.clone(),
             topics: self.topics.clone(),
             security: self.security.without_tails(),
+            upkeep: self.upkeep.clone(),
         }
     }
 
@@ -44,6 +45,7 @@ impl ClusterState {
             tables,
             topics,
             security,
+            upkeep,
         } = other;
         self.view_index() == changes.view_index()
             && self.lease_ms == *lease_ms
@@ -54,6 +56,7 @@ impl ClusterState {
             && self.tables == *tables
             && self.topics == *topics
             && self.security.differs_in_tails_only(security)
+            && self.upkeep == *upkeep
             && self.coordinators == *coordinators
     }
 

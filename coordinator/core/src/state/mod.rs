@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `dispatch` | hands each command to the parts that it concerns |
 //! | `queries` | what the services ask |
+//! | `upkeep` | the records and queries about stores |
 //! | `invariants` | what holds after every record |
 //! | [`snapshot`] | the state as bytes |
 
@@ -11,6 +12,9 @@ mod dispatch;
 mod invariants;
 mod queries;
 pub mod snapshot;
+mod upkeep;
+
+pub use upkeep::BackupTarget;
 
 use crate::changes::{Changes, Part};
 use crate::command::{Command, Outcome};
@@ -22,6 +26,7 @@ use crate::rules::Rules;
 use crate::security::Security;
 use crate::tables::Tables;
 use crate::topics::Topics;
+use crate::upkeep::Upkeep;
 use crate::validate;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::{CoordinatorView, Refusal, RefusalCode};
@@ -47,6 +52,7 @@ pub struct ClusterState {
     tables: Tables,
     topics: Topics,
     security: Security,
+    upkeep: Upkeep,
 }
 
 impl Default for ClusterState {
@@ -65,6 +71,7 @@ impl Default for ClusterState {
             tables: Tables::default(),
             topics: Topics::default(),
             security: Security::default(),
+            upkeep: Upkeep::default(),
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::rules::Rules;
 use crate::security::{Audit, Credentials, Sessions, Tenants};
 use crate::tables::Tables;
 use crate::topics::Topics;
+use crate::upkeep::Upkeep;
 use crate::{placement, security};
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_abi::mutants::{Mutant, is_on};
@@ -100,6 +101,8 @@ struct Stored<'a> {
     audit: Cow<'a, Audit>,
     #[serde(default, skip_serializing_if = "Tenants::is_unused")]
     tenants: Cow<'a, Tenants>,
+    #[serde(default, skip_serializing_if = "Upkeep::is_unused")]
+    upkeep: Cow<'a, Upkeep>,
 }
 
 impl<'a> From<&'a ClusterState> for Stored<'a> {
@@ -119,6 +122,7 @@ impl<'a> From<&'a ClusterState> for Stored<'a> {
             groups: Cow::Borrowed(&state.groups),
             tables: Cow::Borrowed(&state.tables),
             topics: Cow::Borrowed(&state.topics),
+            upkeep: Cow::Borrowed(&state.upkeep),
             last_node,
             last_set,
             members,
@@ -163,6 +167,7 @@ impl From<Stored<'_>> for ClusterState {
             groups: stored.groups.into_owned(),
             tables: stored.tables.into_owned(),
             topics: stored.topics.into_owned(),
+            upkeep: stored.upkeep.into_owned(),
             security: security::Stored { last_session, sessions, credentials, audit, tenants }.into(),
         }
     }

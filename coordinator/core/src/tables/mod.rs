@@ -5,11 +5,13 @@
 //! | `requests` | uploads, rollbacks and deletions |
 //! | `readers` | which sets and nodes read a table, and what nodes report |
 //! | `switch` | the phases of a switch, and the expiry of versions |
+//! | `stores` | which store has which version |
 //! | `status` | what operators and nodes are told |
 
 mod readers;
 mod requests;
 mod status;
+mod stores;
 mod switch;
 
 pub(crate) use readers::declare;

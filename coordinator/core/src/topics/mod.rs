@@ -3,11 +3,13 @@
 //! | module | job |
 //! |---|---|
 //! | `requests` | declarations, subscribers and restores |
+//! | `retention` | topics without a group, and messages that expire unread |
 //! | `status` | what nodes, clients and operators are told |
 //!
 //! A topic's log changes only when a checkpoint of its group commits. Until then its new segments are the group's.
 
 mod requests;
+mod retention;
 mod status;
 
 use crate::changes::Changes;
@@ -28,7 +30,16 @@ record! {
         epoch: u64,
         /// Of that holder's last commit.
         sequence: u64,
+        /// As in [`SubscriberInfo`].
+        #[serde(default, skip_serializing_if = "is_zero")]
+        expired: u64,
+        #[serde(default, skip_serializing_if = "is_zero")]
+        expired_ms: u64,
     }
+}
+
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 record! {
@@ -50,9 +61,25 @@ impl Topic {
         let info = |(name, subscriber): (&String, &Subscriber)| {
             let mut info = SubscriberInfo::default();
             (info.name, info.offset, info.epoch) = (name.clone(), subscriber.offset, subscriber.epoch);
+            (info.expired, info.expired_ms) = (subscriber.expired, subscriber.expired_ms);
             info
         };
         self.subscribers.iter().map(info).collect()
+    }
+
+    /// The topic as it is stored in `home`.
+    fn stored(&self, home: Home) -> StoredTopic {
+        StoredTopic {
+            spec: self.spec.clone(),
+            id: self.id,
+            timeline: self.timeline,
+            restored_from: self.restored_from.clone(),
+            era: self.era,
+            origin: self.log.home.clone().filter(|old| *old != home),
+            log: TopicLog { home: Some(home), ..self.log.clone() },
+            committed: self.log.entries,
+            subscribers: self.subscriber_infos(),
+        }
     }
 }
 
@@ -101,37 +128,33 @@ impl Topics {
 
     /// A group's topics for a cut that goes to this store and folder.
     pub(crate) fn at_cut(&self, group: &str, store: &str, prefix: &str) -> Vec<StoredTopic> {
-        let stored = |topic: &Topic| {
-            let home = Home { store: store.to_owned(), prefix: prefix.to_owned(), folder: topic.folder };
-            let origin = topic.log.home.clone().filter(|old| *old != home);
-            StoredTopic {
-                spec: topic.spec.clone(),
-                id: topic.id,
-                timeline: topic.timeline,
-                restored_from: topic.restored_from.clone(),
-                era: topic.era,
-                log: TopicLog { home: Some(home), ..topic.log.clone() },
-                committed: topic.log.entries,
-                origin,
-                subscribers: topic.subscriber_infos(),
-            }
-        };
-        self.of(group).map(stored).collect()
+        let home = |topic: &Topic| Home { store: store.to_owned(), prefix: prefix.to_owned(), folder: topic.folder };
+        self.of(group).map(|topic| topic.stored(home(topic))).collect()
     }
 
     /// Takes the logs of a checkpoint that commits in the record `index`. `firsts` has the folder and the oldest retained entry of those
-    /// that it trims. Returns whether nodes must hear of it.
-    pub(crate) fn commit(&mut self, index: u64, stored: &[StoredTopic], firsts: &[(Folder, Option<Entry>)]) -> bool {
+    /// that it trims. With its `time_ms`, what expires unread is counted. Returns whether nodes must hear of it.
+    pub(crate) fn commit(
+        &mut self,
+        index: u64,
+        stored: &[StoredTopic],
+        firsts: &[(Folder, Option<Entry>)],
+        time_ms: Option<u64>,
+    ) -> bool {
         for stored in stored {
             // A declaration or a deletion abandons the cut, so this is the topic that it began with.
             let Some(topic) = self.by_name.get_mut(&stored.spec.name) else { continue };
             if topic.log.home != stored.log.home {
                 self.version = index;
             }
+            let before = topic.log.start();
             topic.log = stored.log.clone();
             topic.log.tail.drain(..stored.full_pages().len());
             if let Some((_, first)) = firsts.iter().find(|(folder, _)| *folder == topic.folder) {
                 topic.log.first = *first;
+            }
+            if let Some(time_ms) = time_ms {
+                topic.count_expired(before, time_ms);
             }
         }
         self.version == index

@@ -83,7 +83,8 @@ impl Topic {
             }
         }
         let offset = known.unwrap_or(offset);
-        self.subscribers.insert(name.to_owned(), Subscriber { offset, epoch: index, sequence: 0 });
+        let subscriber = self.subscribers.entry(name.to_owned()).or_default();
+        (subscriber.offset, subscriber.epoch, subscriber.sequence) = (offset, index, 0);
         Ok(())
     }
 }
@@ -113,7 +114,7 @@ impl Topics {
                 self.commit_offset(
                     name,
                     subscriber,
-                    Subscriber { offset: *offset, epoch: *epoch, sequence: *sequence },
+                    Subscriber { offset: *offset, epoch: *epoch, sequence: *sequence, ..Subscriber::default() },
                 )?;
             }
             TopicVerb::Forget { name, subscriber } => {
@@ -192,7 +193,9 @@ impl Topics {
         };
         topic.check_offset(new.offset)?;
         if new.sequence > old.sequence {
-            topic.subscribers.insert(subscriber.to_owned(), new);
+            topic
+                .subscribers
+                .insert(subscriber.to_owned(), Subscriber { offset: new.offset, sequence: new.sequence, ..old });
         }
         Ok(())
     }

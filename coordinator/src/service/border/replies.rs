@@ -111,6 +111,7 @@ fn confine_security(scope: &Scope, answer: &mut SecurityAnswer) {
         SecurityAnswer::Revocations(all) => all.retain(|revocation| is_own(&revocation.credential.holder)),
         SecurityAnswer::Tenants(all) => all.retain(|tenant| tenant.spec.name == scope.tenant && !scope.is_limited()),
         SecurityAnswer::Audit(page) => page.entries.clear(),
-        SecurityAnswer::View(None) | SecurityAnswer::Done { .. } => {}
+        SecurityAnswer::Stores(all) => all.clear(),
+        SecurityAnswer::View(None) | SecurityAnswer::Done { .. } | SecurityAnswer::KnowsFolder(_) => {}
     }
 }

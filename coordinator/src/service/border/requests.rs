@@ -163,6 +163,9 @@ fn admit_security(verb: &SecurityVerb) -> Admitted {
         // Its chain of hashes runs through the entries of all tenants.
         SecurityVerb::Audit { .. } => for_administrators("read the audit log"),
         SecurityVerb::Announce { .. } => for_administrators("change the store"),
+        SecurityVerb::KnowsFolder(_) | SecurityVerb::Import(_) => for_administrators("restore a checkpoint"),
+        // The answer is empty.
+        SecurityVerb::Stores => Ok(()),
         SecurityVerb::View { .. } | SecurityVerb::Revocations | SecurityVerb::Tenants | SecurityVerb::Report(_) => {
             Ok(())
         }

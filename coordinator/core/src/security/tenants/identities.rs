@@ -67,7 +67,7 @@ impl Tenants {
         self.announce_deleted(credentials, cx.index);
     }
 
-    fn identity_mut(&mut self, name: &str) -> &mut TenantIdentity {
+    pub(super) fn identity_mut(&mut self, name: &str) -> &mut TenantIdentity {
         let new = || TenantIdentity { name: name.to_owned(), ..TenantIdentity::default() };
         self.identities.entry(name.to_owned()).or_insert_with(new)
     }

@@ -5,10 +5,12 @@
 //! | `requests` | tenants, grants and the quotas of credentials |
 //! | `identities` | what tells a tenant from earlier ones of its name |
 //! | `quotas` | what sets and tables reserve, and whether more fits |
+//! | `backup` | into a security backup, and out of one |
 //! | `status` | what nodes, tenants and administrators are told |
 //!
 //! Nodes of earlier releases know no border, so none of them is a member while anything here is in use.
 
+mod backup;
 mod identities;
 mod quotas;
 mod requests;
@@ -43,6 +45,11 @@ record! {
         /// By name, also of tenants that are deleted. Empty before rules 4.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         identities: BTreeMap<String, TenantIdentity>,
+        /// Imported grants and creators of sets that do not exist yet, by the set's name.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        awaited_grants: BTreeMap<String, BTreeSet<String>>,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        awaited_creators: BTreeMap<String, Holder>,
     }
 }
 

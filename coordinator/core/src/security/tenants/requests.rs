@@ -105,11 +105,16 @@ impl Tenants {
         self.by_name.remove(name);
         self.quotas.retain(|(holder, _)| tenant_of(&holder.name) != name);
         self.grants.values_mut().for_each(|guests| _ = guests.remove(name));
+        self.drop_awaited(|set, guest| tenant_of(set) == name || guest == name);
+        self.awaited_creators.retain(|set, _| tenant_of(set) != name);
         self.borders_changed(cx.index, cx.changes);
         Ok(SetChange::Changed)
     }
 
     fn grant(&mut self, name: &str, to: &str, is_granted: bool, cx: &mut Context<'_>) -> Result<SetChange, Refusal> {
+        if !is_granted && self.drop_awaited(|set, guest| (set, guest) == (name, to)) {
+            return Ok(SetChange::Changed);
+        }
         let set = cx.placement.sets().active(name)?;
         self.check_exists(to)?;
         if tenant_of(name) == to {
@@ -123,7 +128,7 @@ impl Tenants {
             guests.remove(to);
         } else if guests.len() >= GUESTS_MAX {
             return full(GUESTS_MAX, "grants of one set");
-        } else if self.grants.values().map(BTreeSet::len).sum::<usize>() >= GRANTS_MAX {
+        } else if self.grant_count() >= GRANTS_MAX {
             return full(GRANTS_MAX, "grants");
         } else {
             guests.insert(to.to_owned());

@@ -53,9 +53,10 @@ impl Tenants {
 
     fn info(&self, name: &str, placement: &Placement, tables: &Tables) -> TenantInfo {
         let unlimited = || TenantSpec { name: name.to_owned(), ..TenantSpec::default() };
-        let grants = self.grants.iter().filter_map(|(set, guests)| Some((placement.sets().get(*set)?, guests)));
+        let grants = self.grants.iter().filter_map(|(set, guests)| Some((placement.sets().get(*set)?.name(), guests)));
+        let grants = grants.chain(self.awaited_grants.iter().map(|(set, guests)| (set.as_str(), guests)));
         let grants = Vec::from_iter(grants.flat_map(|(set, guests)| guests.iter().map(move |guest| (set, guest))));
-        let given = grants.iter().filter(|(set, _)| set.tenant() == name);
+        let given = grants.iter().filter(|(set, _)| tenant_of(set) == name);
         let quotas = self.quotas.iter().filter(|(holder, _)| tenant_of(&holder.name) == name);
         let credential = |(holder, quota): &(Holder, Quota)| {
             (holder.clone(), *quota, reserved(self.sets_of_creator(holder, placement.sets()), placement.members()))
@@ -63,8 +64,8 @@ impl Tenants {
         TenantInfo {
             spec: self.by_name.get(name).cloned().unwrap_or_else(unlimited),
             reserved: reserved_in(name, placement, tables, None),
-            grants: given.map(|(set, guest)| (local_name(set.name()).to_owned(), (*guest).clone())).collect(),
-            granted: grants.iter().filter(|(_, guest)| *guest == name).map(|(set, _)| guest_name(set.name())).collect(),
+            grants: given.map(|(set, guest)| (local_name(set).to_owned(), (*guest).clone())).collect(),
+            granted: grants.iter().filter(|(_, guest)| *guest == name).map(|(set, _)| guest_name(set)).collect(),
             credentials: quotas.map(credential).collect(),
             predecessors: self.predecessors(name),
         }

@@ -1,5 +1,7 @@
 //! Shared tables: switches, placement, pins and expiry.
 
+mod transfers;
+
 use super::*;
 use crate::tables::TableCommand;
 use ringfleet_control::ShardState;

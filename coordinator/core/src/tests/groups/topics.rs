@@ -1,5 +1,7 @@
 //! Durable topics: which segments a checkpoint commits, subscribers, and older nodes.
 
+mod retention;
+
 use super::*;
 use crate::{ClusterState, Command, Rules};
 use ringfleet_control::topics::{Folder, Segment, SegmentId, TopicInfo, TopicSpec, TopicVerb};

@@ -86,6 +86,8 @@ commands![
     C::Topic(TopicVerb::Commit { .. }),
     C::Topic(TopicVerb::Forget { .. }),
     C::Topic(TopicVerb::Restore { .. }),
+    C::Upkeep(_),
+    C::Import(_),
     C::Security(S::Started),
     C::Security(S::Ended { .. }),
     C::Security(S::Denied { .. }),
