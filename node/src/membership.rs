@@ -24,6 +24,7 @@ use ringfleet_abi::{DeviceIndex, Incarnation, NodeId, SessionId};
 use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
 use ringfleet_proto::control::tables::{TableReport, TableView, TypeTables};
+use ringfleet_proto::control::upkeep::{UpkeepAnswer, UpkeepCall};
 use ringfleet_proto::control::{
     ClockReading, ClockSample, DrainStatus, Failure, Joined, Load, MigrationReport, NodeAnswer, NodeRequest, NodeView,
     RefusalCode, Released, SessionIdentity, ShardView, Supplement,
@@ -136,6 +137,13 @@ pub enum Request {
         report: TableReport,
         /// Where the answer goes.
         answer: oneshot::Sender<Result<TableView, Failure>>,
+    },
+    /// A call about jobs on the store. Tried once.
+    Upkeep {
+        /// The call.
+        call: UpkeepCall,
+        /// Where the answer goes.
+        answer: oneshot::Sender<Result<UpkeepAnswer, Failure>>,
     },
     /// Report the refusals of access that are due. Those that do not arrive wait for the next report.
     Refusals(Arc<Shared>),
@@ -496,6 +504,13 @@ impl Member {
                     };
                     self.env.spawn("tables", ask).detach();
                 }
+                Request::Upkeep { call, answer } => {
+                    let member = self.clone();
+                    let ask = async move {
+                        let _ = answer.send(member.upkeep(call).await);
+                    };
+                    self.env.spawn("upkeep-call", ask).detach();
+                }
                 Request::Refusals(agent) => self.env.spawn("refusals", self.clone().report_refusals(agent)).detach(),
                 Request::Session { session, answer } => {
                     let member = self.clone();
@@ -604,6 +619,20 @@ impl Member {
         {
             NodeAnswer::Tables(tables) => Ok(tables),
             other => Err(Failure::Unknown { message: format!("unexpected answer to a report on tables: {other:?}") }),
+        }
+    }
+
+    async fn upkeep(&self, call: UpkeepCall) -> Result<UpkeepAnswer, Failure> {
+        let wait = if let UpkeepCall::Next { wait_ms } = call { Some(wait_ms) } else { None };
+        let (incarnation, deadline_ms) = (self.joined.incarnation, millis(REQUEST_DEADLINE));
+        let request = NodeRequest::Upkeep { incarnation, call, deadline_ms };
+        let answer = match wait.map(|ms| Duration::from_millis(ms.into())) {
+            Some(wait) => self.coordinators.long_poll(&request, wait + REQUEST_DEADLINE + WATCH_MARGIN).await,
+            None => self.coordinators.call(&request, REQUEST_DEADLINE).await,
+        };
+        match answer? {
+            NodeAnswer::Upkeep(answer) => Ok(answer),
+            other => Err(Failure::Unknown { message: format!("unexpected answer about upkeep: {other:?}") }),
         }
     }
 

@@ -16,6 +16,7 @@ impl Agent {
             Storage::new(parts, member, self.shared.clone(), self.notify.clone())
         });
         self.tables.set_sources(self.types.clone(), self.storage.as_ref().map(|storage| storage.stores().1));
+        self.tables.share_with(self.storage.as_ref().map(Storage::loaded_tables).unwrap_or_default());
         self
     }
 

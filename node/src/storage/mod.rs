@@ -10,6 +10,8 @@ mod published;
 mod scan;
 mod shadow;
 mod stamps;
+mod tables;
+mod upkeep;
 mod upload;
 
 use std::collections::BTreeMap;
@@ -31,6 +33,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 pub(crate) use self::context::report_once;
 use self::context::{Context, Source};
+pub(crate) use self::tables::Loaded as LoadedTables;
 use self::upload::Uploader;
 use crate::config::StoreOptions;
 use crate::membership::Request;
@@ -127,6 +130,7 @@ struct Common {
     has_topics: Arc<AtomicBool>,
     /// What is wrong with the key file.
     key_problem: watch::Sender<Option<String>>,
+    loaded_tables: LoadedTables,
 }
 
 impl Common {
@@ -243,6 +247,8 @@ pub(crate) struct Storage {
     /// By prefix, the group's store, and whether this node has that.
     followers: BTreeMap<(String, String, bool), TaskHandle>,
     _keys: Option<TaskHandle>,
+    /// Started with the first view.
+    upkeep: Option<TaskHandle>,
 }
 
 impl Storage {
@@ -254,7 +260,7 @@ impl Storage {
     ) -> Self {
         let (sender, outcomes) = mpsc::unbounded_channel();
         let stores = watch::Sender::new([(store.id().to_owned(), store.clone())].into());
-        let (has_topics, key_problem) = Default::default();
+        let (has_topics, key_problem, loaded_tables) = Default::default();
         let common = Arc::new(Common {
             env,
             store,
@@ -266,16 +272,31 @@ impl Storage {
             agent,
             has_topics,
             key_problem,
+            loaded_tables,
         });
         let follow = |_| common.env.spawn("store-keys", keys::follow(common.clone(), incarnation)).abort_on_drop();
         let keys = common.store.keyring().map(follow);
         let reads = shadow::Reads::default();
-        Self { common, incarnation, outcomes, reads, groups: BTreeMap::new(), followers: BTreeMap::new(), _keys: keys }
+        Self {
+            common,
+            incarnation,
+            outcomes,
+            reads,
+            groups: BTreeMap::new(),
+            followers: BTreeMap::new(),
+            _keys: keys,
+            upkeep: None,
+        }
     }
 
     /// The node's own store, and all that it has opened.
     pub(crate) fn stores(&self) -> (Store, crate::tables::Stores) {
         (self.common.store.clone(), self.common.stores.subscribe())
+    }
+
+    /// Where the agent lists the tables that it has in memory.
+    pub(crate) fn loaded_tables(&self) -> LoadedTables {
+        self.common.loaded_tables.clone()
     }
 
     /// From now on, retention looks for objects of topics too.
@@ -285,6 +306,8 @@ impl Storage {
 
     /// Cancels the work that a view has made pointless. Groups in another store get no tasks, so nothing of theirs is acknowledged.
     pub(crate) fn follow(&mut self, view: &NodeView) {
+        self.upkeep
+            .get_or_insert_with(|| self.common.env.spawn("upkeep", upkeep::run(self.common.clone())).abort_on_drop());
         self.groups.retain(|prefix, tasks| {
             view.groups.iter().any(|group| group.prefix == *prefix && group.store == tasks.context.common.store.id())
         });

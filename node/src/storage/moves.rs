@@ -16,6 +16,12 @@ const POLL: Duration = Duration::from_millis(250);
 /// Between two attempts to open a store.
 const OPEN_RETRY: Duration = Duration::from_secs(2);
 
+/// Opens an existing store for reading, if it has the identity that the coordinators know.
+pub(super) async fn attach(common: &Common, wanted: &StoreReport) -> Result<Store, StoreError> {
+    let store = Store::attach(&common.env, wanted.location.parse::<Location>()?.backend()?).await?;
+    if store.id() == wanted.id { Ok(store) } else { Err(StoreError::Unusable("another store is there now".to_owned())) }
+}
+
 pub(super) struct Follower {
     pub common: Arc<Common>,
     pub group: String,

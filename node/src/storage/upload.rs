@@ -139,6 +139,7 @@ async fn write_manifest(
     manifest: &CheckpointManifest,
 ) -> Result<(u64, Vec<(Folder, Option<Entry>)>), StoreError> {
     let _problem = Attempts::new(context, Source::Upload);
+    super::tables::bring(&context.common, store, &manifest.tables).await?;
     let firsts = published::prepare(context, store, manifest).await?;
     Ok((store.write_manifest(manifest).await?, firsts))
 }

@@ -47,10 +47,21 @@ impl Load {
         }
     }
 
-    fn store(&self) -> Result<Store, String> {
-        let stores = self.stores.as_ref().ok_or("the node has no store (start it with --store)")?;
-        let store = stores.borrow().get(&self.table.version.store).cloned();
-        store.ok_or_else(|| "it is in a store that the node does not use (put it again, or change --store)".to_owned())
+    /// The version's own store, unless another has a copy: a group that has moved there may have left a store that is gone.
+    async fn store(&self) -> Result<Store, String> {
+        let mut stores = self.stores.as_ref().ok_or("the node has no store (start it with --store)")?.borrow().clone();
+        let own = stores.remove(&self.table.version.store);
+        if let Some(own) = &own
+            && (stores.is_empty() || own.without_retries().has_table(&self.table.version).await == Ok(true))
+        {
+            return Ok(own.clone());
+        }
+        for store in stores.into_values() {
+            if store.without_retries().has_table(&self.table.version).await == Ok(true) {
+                return Ok(store);
+            }
+        }
+        own.ok_or_else(|| "it is in a store that the node does not use (put it again, or change --store)".to_owned())
     }
 
     async fn attempt(&self) -> Result<SharedTable, String> {
@@ -64,7 +75,7 @@ impl Load {
                 version.bytes
             ));
         }
-        let store = self.store()?;
+        let store = self.store().await?;
         let buffer = TableBuffer::new(version.bytes).map_err(|error| format!("no memory for it: {error}"))?;
         let mut state = (buffer, TableDigest::default());
         let mut chunks = std::pin::pin!(store.table_chunks(version).enumerate());

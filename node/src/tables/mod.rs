@@ -24,6 +24,7 @@ pub(crate) use self::declared::{check_declarations, declarations};
 pub(crate) use self::uploads::Uploads;
 use crate::membership::Request;
 use crate::pump::Pump;
+use crate::storage::LoadedTables;
 
 /// Between two attempts to load a version.
 const LOAD_RETRY: Duration = Duration::from_secs(5);
@@ -76,6 +77,8 @@ pub(crate) struct Tables {
     env: Env,
     types: TypeRegistry,
     stores: Option<Stores>,
+    /// Lets a move copy a version whose store is lost.
+    loaded: LoadedTables,
     agent: Arc<Notify>,
     /// By ticket.
     held: BTreeMap<u64, Held>,
@@ -96,6 +99,7 @@ impl Tables {
             env: env.clone(),
             types: TypeRegistry::default(),
             stores: None,
+            loaded: LoadedTables::default(),
             agent,
             held: BTreeMap::new(),
             dropped: Vec::new(),
@@ -109,6 +113,10 @@ impl Tables {
 
     pub(crate) fn set_sources(&mut self, types: TypeRegistry, stores: Option<Stores>) {
         (self.types, self.stores) = (types, stores);
+    }
+
+    pub(crate) fn share_with(&mut self, loaded: LoadedTables) {
+        self.loaded = loaded;
     }
 
     /// Takes in a view of tables that is at least as new as `view`. The protocol must get `view` afterwards, so that devices bind a
@@ -238,6 +246,8 @@ impl Tables {
             self.bind(proto);
         }
         if std::mem::take(&mut self.is_stale) || progress {
+            let loaded = self.held.values().filter_map(|it| Some((it.table.version.digest.clone(), it.data.clone()?)));
+            self.loaded.send_replace(loaded.collect());
             let report = self.report(&pumps.map(Pump::index).collect::<Vec<_>>());
             self.reporter.get_or_insert_with(|| {
                 let task = keep_reporting(self.env.clone(), self.requests.clone(), self.report.subscribe());

@@ -37,6 +37,12 @@ impl Uploads {
         Ok(groups.filter_map(|group| opened.borrow().get(&group.store).cloned()).next().unwrap_or_else(|| own.clone()))
     }
 
+    fn stores_of_groups(&self) -> Vec<Store> {
+        let view = self.view.borrow().clone();
+        let is_used = |store: &Store| view.iter().flat_map(|view| &view.groups).any(|group| group.store == store.id());
+        self.stores.iter().flat_map(|(_, opened)| opened.borrow().clone().into_values()).filter(is_used).collect()
+    }
+
     async fn exchange(&self, report: TableReport) -> Result<TableView, String> {
         exchange(&self.requests, report).await.ok_or("it is leaving")?.map_err(|failure| failure.to_string())
     }
@@ -73,6 +79,12 @@ impl Uploads {
         for (id, folder) in self.exchange(TableReport::default()).await?.garbage {
             let opened = self.stores.as_ref().and_then(|(_, opened)| opened.borrow().get(&id).cloned());
             let Some(store) = opened.or_else(|| id.is_empty().then(|| store.clone())) else { continue };
+            // The checkpoints of a group in another store have brought a copy there.
+            for other in self.stores_of_groups().iter().filter(|other| other.id() != store.id()) {
+                if let Err(error) = other.without_retries().delete_table_upload(&folder).await {
+                    tracing::warn!(folder, %error, "the copy of an old version of a table was not deleted");
+                }
+            }
             match store.delete_table_upload(&folder).await {
                 Ok(()) => report.collected.push(folder),
                 Err(error) => tracing::warn!(folder, %error, "an old version of a table was not deleted"),

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
-use ringfleet_proto::control::durability::StreamRef;
+use ringfleet_proto::control::durability::{CheckpointManifest, StreamRef};
 use ringfleet_proto::dictionary::is_list;
 use ringfleet_proto::durable::JournalRecord;
 use serde::{Deserialize, Serialize};
@@ -214,6 +214,27 @@ impl Store {
     pub async fn read_segment(&self, stream: &StreamRef, number: u64) -> Result<Vec<JournalRecord>, StoreError> {
         let early = || StoreError::corrupt(&keys::segment(stream, number), "it is a seal before the end of its stream");
         self.segment(stream, number).await?.ok_or_else(early)
+    }
+
+    /// Whether a checkpoint's journal shows that release 2b89472 wrote it: a stream has plain segments both before and after the cut,
+    /// and none ends with a packed one. A later release asks after each checkpoint whether it may pack, and may once its nodes are upgraded.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub async fn has_first_journal_format(&self, manifest: &CheckpointManifest) -> Result<bool, StoreError> {
+        let mut spans_cut = false;
+        for stream in self.streams_after(manifest).await? {
+            let end = self.journal_end(&stream).await?;
+            if end > stream.from {
+                let key = keys::segment(&stream, end - 1);
+                let object = self.get(&key, None).await?;
+                if frame::decode::<Segment>(&key, &object).map(|_| frame::version(&object))? != frame::VERSION {
+                    return Ok(false);
+                }
+                spans_cut |= stream.from > 0;
+            }
+        }
+        Ok(spans_cut)
     }
 
     async fn segment(&self, stream: &StreamRef, number: u64) -> Result<Option<Vec<JournalRecord>>, StoreError> {

@@ -4,6 +4,7 @@
 //! so that an operation keeps its finished work. `docs/internals/store.md` describes the layout and the formats.
 
 mod backend;
+mod backup;
 mod delta;
 mod encryption;
 mod error;
@@ -27,10 +28,12 @@ mod tables;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod transfer;
 mod uploads;
 mod verify;
 
 pub use backend::{Backend, BackendFuture, MemoryBackend, Page, PutMode};
+pub use backup::FoundBackup;
 pub use bytes::Bytes;
 pub use encryption::{Census, KEYS_VARIABLE, KeyId, KeyReport, Keyring};
 pub use error::StoreError;

@@ -32,7 +32,7 @@ const READS_MAX: usize = 4096;
 /// Objects in one request to delete.
 const DELETES_MAX: usize = 1000;
 const MINUTE_MS: u64 = 60_000;
-const HOUR_MS: u64 = 60 * MINUTE_MS;
+pub(crate) const HOUR_MS: u64 = 60 * MINUTE_MS;
 
 #[derive(Serialize, Deserialize)]
 struct SegmentHeader {
@@ -63,7 +63,7 @@ fn hours_folder(cluster: &str) -> String {
 }
 
 impl ProvenanceHome<'_> {
-    fn hour(self, hour: u64) -> String {
+    pub(crate) fn hour(self, hour: u64) -> String {
         format!("{PROVENANCE}/{}/sets/{}/{hour:08}", self.cluster, flat(self.set))
     }
 
@@ -141,7 +141,7 @@ impl Store {
         self.put(&segment.key, segment.object.clone()).await
     }
 
-    async fn keys_below(&self, folder: &str) -> Result<Vec<String>, StoreError> {
+    pub(crate) async fn keys_below(&self, folder: &str) -> Result<Vec<String>, StoreError> {
         let (mut listing, mut keys) = (self.listing(folder, ""), Vec::new());
         while let Some(page) = listing.next().await? {
             keys.extend(page);
@@ -150,7 +150,7 @@ impl Store {
     }
 
     /// By set and hour: the entries, each with its retention.
-    async fn hours(&self, cluster: &str) -> Result<BTreeMap<(String, u64), Vec<(u64, String)>>, StoreError> {
+    pub(crate) async fn hours(&self, cluster: &str) -> Result<BTreeMap<(String, u64), Vec<(u64, String)>>, StoreError> {
         let mut hours = BTreeMap::<_, Vec<_>>::new();
         for key in self.keys_below(&hours_folder(cluster)).await? {
             let mut parts = key.rsplit('/').next().unwrap_or_default().splitn(3, '-');

@@ -1,5 +1,6 @@
 //! The store's guarantees, on the memory backend and on a folder.
 
+mod backup;
 mod encryption;
 mod invariants;
 mod key_texts;
@@ -10,6 +11,7 @@ mod packed;
 mod producers;
 mod provenance;
 mod topics;
+mod transfer;
 mod unfinished;
 
 use std::io;

@@ -12,11 +12,18 @@ use serde::{Deserialize, Serialize};
 use super::{KeyId, blocks};
 use crate::backend::PutMode;
 use crate::identity::Identity;
-use crate::{Store, StoreError, keys, provenance, tables, topics};
+use crate::{Store, StoreError, backup, keys, provenance, tables, topics};
 
 /// Every folder with encrypted objects. The store's location may also hold files that are not ours.
-const FOLDERS: [&str; 6] =
-    [keys::MANIFESTS, keys::DATA, keys::JOURNAL, tables::TABLES, topics::TOPICS, provenance::PROVENANCE];
+const FOLDERS: [&str; 7] = [
+    keys::MANIFESTS,
+    keys::DATA,
+    keys::JOURNAL,
+    tables::TABLES,
+    topics::TOPICS,
+    provenance::PROVENANCE,
+    backup::SECURITY,
+];
 /// Objects that are looked at or rewritten at once. With the size of a pack, this bounds the memory.
 const REQUESTS_MAX: usize = 8;
 /// A census counts further failures, but keeps no more.

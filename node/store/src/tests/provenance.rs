@@ -51,6 +51,28 @@ async fn find(store: &Store, set: &str, key: u64, ms: Option<u64>, is_publish: b
 }
 
 #[test]
+fn a_copy_has_the_sets_and_hours_that_it_names_and_expires_like_the_original() {
+    run(async |env, from, _| {
+        for (set, ms) in [("a", 5), ("a", HOUR_MS + 5), ("shop/a", 5)] {
+            write(&from, set, HOUR_MS, &[record(1, ms, SEND_PUBLISH)]).await;
+        }
+        let to = Store::open(&env, Arc::new(MemoryBackend::default())).await.unwrap();
+        let seen = async || {
+            [
+                find(&to, "a", 1, Some(5), true).await,
+                find(&to, "a", 1, None, true).await,
+                find(&to, "shop/a", 1, None, true).await,
+            ]
+        };
+        to.copy_provenance(&from, "c", Some(&["a".to_owned()]), START_MS + HOUR_MS).await.unwrap();
+        assert_eq!(seen().await, [None, Some(HOUR_MS + 5), None]);
+        to.copy_provenance(&from, "c", None, 0).await.unwrap();
+        assert_eq!(seen().await, [Some(5), Some(HOUR_MS + 5), Some(5)]);
+        assert_eq!(to.expire_provenance("c", &BTreeMap::new(), START_MS + 3 * HOUR_MS).await, Ok(3));
+    });
+}
+
+#[test]
 fn a_search_finds_the_sender_of_a_message_across_minutes_and_hours() {
     run(async |_, store, _| {
         // A segment lies in the minute of its last record.

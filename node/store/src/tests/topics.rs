@@ -140,6 +140,23 @@ fn a_copy_keeps_all_but_a_missing_segment_and_ends_where_a_store_is_lost() {
 }
 
 #[test]
+fn a_sweep_deletes_only_what_has_expired_and_the_last_checkpoint_then_begins_there() {
+    run(async |_, store, backend| {
+        let (checkpointed, count) = (topic_of(&store, 150).await, async || backend.list("topics").await.unwrap().len());
+        let mut topic = checkpointed.clone();
+        topic.spec.retention_ms = 1_000;
+        for (now_ms, index, objects) in [(1_700, 70, 80 + 1 + 1), (9_000, 150, 1)] {
+            topic.log.first = store.trim_topic(&topic, topic.log.first.unwrap(), now_ms).await;
+            assert_eq!((store.sweep_topic(&topic).await.unwrap(), count().await), (index, objects));
+            let mut restored = checkpointed.clone();
+            assert!(!store.verify_topic(&restored).await.unwrap().is_empty());
+            store.drop_expired(&mut restored).await.unwrap();
+            assert!(restored.log == topic.log && store.verify_topic(&restored).await.unwrap().is_empty());
+        }
+    });
+}
+
+#[test]
 fn a_segment_or_a_page_in_the_place_of_another_is_corrupt() {
     run(async |_, store, _| {
         let topic = topic_of(&store, 128).await;

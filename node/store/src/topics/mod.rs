@@ -3,9 +3,11 @@
 //! ```text
 //!   segments/ERA-STAMP-NODE-NUMBER   its publishers, and its messages as packed runs, compressed. The keys sort as the offsets do
 //!   pages/N                          64 entries of the log
+//!   starts/N                         the first retained entry, once the topic has no group
 //! ```
 
 mod copy;
+mod orphans;
 mod retention;
 
 use bytes::Bytes;
