@@ -184,6 +184,18 @@ CLUSTER = Board(
             "Messages of a durable topic beyond each named subscriber's committed offset.",
             by("topic, subscriber", leader("@coordinator_topic_lag_messages")),
         ),
+        Panel(
+            "Expired unread",
+            "short",
+            "Messages of a durable topic that expired before a named subscriber committed them, in all.",
+            by("topic, subscriber", leader("@coordinator_topic_expired_unread_total")),
+        ),
+        Panel(
+            "Failed jobs on the store",
+            "ops",
+            "Security backups, copies after a move, and retention of topics without a group.",
+            by("kind", rate("@coordinator_upkeep_failures_total")),
+        ),
     ],
 )
 

@@ -112,6 +112,30 @@ tests:
               runbook: docs/operate/runbook.md#ringfleetobjectsvanished
   - interval: 1m
     input_series:
+      - {series: 'ringfleet_coordinator_is_leader{job="ringfleet", instance="a"}', values: '1x30'}
+      - {series: 'ringfleet_coordinator_topic_expired_unread_total{job="ringfleet", instance="a", topic="t", subscriber="s"}', values: '5x10 9x20'}
+      - {series: 'ringfleet_coordinator_topic_expired_unread_total{job="ringfleet", instance="replaying", topic="t", subscriber="s"}', values: '0x5 5x25'}
+      - {series: 'ringfleet_coordinator_upkeep_failures_total{job="ringfleet", instance="a", kind="backup"}', values: '0+30x30'}
+      - {series: 'ringfleet_coordinator_upkeep_failures_total{job="ringfleet", instance="a", kind="transfer"}', values: '0x3 2x27'}
+    alert_rule_test:
+      - {alertname: RingfleetMessagesExpiredUnread, eval_time: 10m, exp_alerts: []}
+      - alertname: RingfleetMessagesExpiredUnread
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, topic: t, subscriber: s}
+            exp_annotations:
+              summary: Messages of topic t expired before s read them
+              runbook: docs/operate/runbook.md#ringfleetmessagesexpiredunread
+      - {alertname: RingfleetStoreUpkeepFailing, eval_time: 10m, exp_alerts: []}
+      - alertname: RingfleetStoreUpkeepFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, kind: backup}
+            exp_annotations:
+              summary: The backup job on the store keeps failing
+              runbook: docs/operate/runbook.md#ringfleetstoreupkeepfailing
+  - interval: 1m
+    input_series:
       - {series: 'ringfleet_coordinator_shards{job="ringfleet", instance="a", state="pending"}', values: '0x10 1x20'}
       - {series: 'ringfleet_coordinator_is_leader{job="ringfleet", instance="a"}', values: '1x31'}
       - {series: 'ringfleet_coordinator_shards{job="ringfleet", instance="b", state="pending"}', values: '9x31'}

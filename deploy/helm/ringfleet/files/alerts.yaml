@@ -55,6 +55,19 @@ groups:
         annotations:
           summary: Objects of group {{ $labels.group }} were deleted from the store
           runbook: docs/operate/runbook.md#ringfleetobjectsvanished
+      - alert: RingfleetMessagesExpiredUnread
+        expr: max by (job, topic, subscriber) (increase(ringfleet_coordinator_topic_expired_unread_total{job="ringfleet"}[10m]) and on (job, instance) ringfleet_coordinator_is_leader{job="ringfleet"} == 1) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Messages of topic {{ $labels.topic }} expired before {{ $labels.subscriber }} read them
+          runbook: docs/operate/runbook.md#ringfleetmessagesexpiredunread
+      - alert: RingfleetStoreUpkeepFailing
+        expr: sum by (job, kind) (increase(ringfleet_coordinator_upkeep_failures_total{job="ringfleet"}[2m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The {{ $labels.kind }} job on the store keeps failing
+          runbook: docs/operate/runbook.md#ringfleetstoreupkeepfailing
       - alert: RingfleetShardsPending
         expr: max by (job) (ringfleet_coordinator_shards{job="ringfleet", state="pending"} and on (job, instance) ringfleet_coordinator_is_leader{job="ringfleet"} == 1) > 0
         for: 5m
