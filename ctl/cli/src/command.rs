@@ -141,7 +141,7 @@ pub(crate) enum Command {
     Watch(cmd::watch_actor::WatchArgs),
     /// Show which input, handlers, code and table versions caused a published message.
     Explain(cmd::explain::ExplainArgs),
-    /// Encrypt the store, and rotate its keys.
+    /// List and encrypt stores, and rotate their keys.
     #[command(subcommand)]
     Store(cmd::store::StoreVerb),
     /// Create tenants, set their quotas, and grant sets between them.

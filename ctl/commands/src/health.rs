@@ -6,20 +6,28 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use indicatif::HumanBytes;
+use ringfleet_client::CallError;
+use ringfleet_client::topics::TopicError;
 use ringfleet_proto::control::durability::GroupInfo;
+use ringfleet_proto::control::topics::TopicInfo;
+use ringfleet_proto::control::upkeep::StoreInfo;
 use ringfleet_proto::control::{
     AdminAnswer, AdminVerb, ClusterStatus, CoordinatorInfo, NodeInfo, NodeState, SetInfo, SetState,
 };
 use serde::Serialize;
 
-use crate::app::{Cluster, unexpected};
-use crate::error::CtlResult;
+use crate::app::{Cluster, call_error, unexpected};
+use crate::error::{CtlError, CtlResult};
 use crate::groups;
 use crate::metrics::Metrics;
 use crate::query;
 use crate::safe_mode::SafeGpu;
+use crate::{out, stores};
 
 const EXPIRY_WARNING_S: u64 = 7 * 24 * 3600;
+/// For so long after messages have expired unread the cluster is unhealthy, and then there is a warning.
+const UNREAD_PROBLEM_S: u64 = 5 * 60;
+const UNREAD_WARNING_S: u64 = 7 * 24 * 3600;
 /// Sets under backpressure whose cause is looked up. Each takes a request.
 const WAITING_SETS_MAX: usize = 16;
 /// Nodes that are asked why their GPUs are in safe mode, and how long they may take. The others' GPUs are only counted.
@@ -52,6 +60,8 @@ pub(crate) struct ClusterState {
     pub coordinators: Vec<CoordinatorInfo>,
     sets: Vec<SetInfo>,
     pub groups: Vec<GroupInfo>,
+    topics: Vec<TopicInfo>,
+    stores: Vec<StoreInfo>,
     /// Why clients wait, for the sets that nodes have named.
     waiting: BTreeMap<u16, String>,
     /// The GPUs in safe mode of the nodes that have said why, by incarnation.
@@ -125,15 +135,17 @@ impl ClusterState {
             AdminAnswer::Status(status) => status,
             other => return Err(unexpected(attempt, &other)),
         };
-        let (nodes, coordinators, sets, groups) = tokio::try_join!(
+        let (nodes, coordinators, sets, groups, topics, stores) = tokio::try_join!(
             query::nodes(cluster),
             query::coordinators(cluster),
             query::sets(cluster),
-            groups::list(cluster)
+            groups::list(cluster),
+            topics(cluster),
+            stores::list(cluster)
         )?;
         let now_s = cluster.env.wall_ms() / 1000;
         let (waiting, safe_gpus) = (BTreeMap::new(), safe_gpus(cluster, &nodes).await);
-        let mut state = Self { status, nodes, coordinators, sets, groups, waiting, safe_gpus, now_s };
+        let mut state = Self { status, nodes, coordinators, sets, groups, topics, stores, waiting, safe_gpus, now_s };
         let mut named: Vec<_> = state.sets.iter().filter_map(|set| Some((state.is_stalled(set.set)?, set))).collect();
         named.sort_by_key(|&(is_stalled, _)| !is_stalled);
         let mut waiting = BTreeMap::new();
@@ -171,6 +183,8 @@ impl ClusterState {
         }
         let of_groups: std::collections::BTreeSet<_> = self.groups.iter().flat_map(|group| &group.warnings).collect();
         warnings.extend(of_groups.into_iter().cloned());
+        self.check_topics(&mut problems, &mut warnings);
+        warnings.extend(self.stores.iter().flat_map(|store| stores::warnings(store, self.now_s * 1000)));
         let silent = self.coordinators.iter().filter(|coordinator| coordinator.unreachable);
         problems
             .extend(silent.map(|coordinator| format!("coordinator {} does not answer the leader", coordinator.name)));
@@ -180,10 +194,37 @@ impl ClusterState {
         Health { healthy: problems.is_empty(), problems, warnings }
     }
 
+    /// Coordinators under earlier rules count nothing, so a subscriber that is behind the start shows too.
+    fn check_topics(&self, problems: &mut Vec<String>, warnings: &mut Vec<String>) {
+        for (topic, subscriber) in self.topics.iter().flat_map(|it| it.subscribers.iter().map(move |one| (it, one))) {
+            let behind = topic.start.saturating_sub(subscriber.offset);
+            let age_s = (subscriber.expired > 0).then(|| self.now_s.saturating_sub(subscriber.expired_ms / 1000));
+            let list = match age_s {
+                Some(..UNREAD_PROBLEM_S) => &mut *problems,
+                Some(..UNREAD_WARNING_S) => &mut *warnings,
+                _ if behind > 0 => &mut *warnings,
+                _ => continue,
+            };
+            let (name, count) = (&topic.spec.name, out::thousands(subscriber.expired.max(behind)));
+            let when = age_s.map(|age_s| format!(", the last {} ago", groups::span(age_s * 1000))).unwrap_or_default();
+            list.push(format!("topic {name}: {count} messages expired unread by subscriber {}{when}", subscriber.name));
+        }
+    }
+
     fn check_nodes(&self, checks: &[NodeCheck]) -> Vec<String> {
         let pairs = checks.iter().flat_map(|check| self.live_nodes().map(move |node| (check, node)));
         pairs.filter_map(|(check, node)| Some(format!("node {} {}", node.name, check(self, node)?))).collect()
     }
+}
+
+/// Coordinators of an older release refuse, and have none.
+async fn topics(cluster: &Cluster) -> CtlResult<Vec<TopicInfo>> {
+    let attempt = "listing topics";
+    cluster.client.topics(cluster.time_left()).await.or_else(|error| match error {
+        TopicError::Call(CallError::Refused(_)) => Ok(Vec::new()),
+        TopicError::Call(error) => Err(call_error(attempt, &error)),
+        other => Err(CtlError::failed(attempt, other)),
+    })
 }
 
 /// Asks only the nodes that report safe mode, so a healthy cluster's status needs no HTTP access.
@@ -241,6 +282,8 @@ mod tests {
             sets,
             coordinators: Vec::new(),
             groups: Vec::new(),
+            topics: Vec::new(),
+            stores: Vec::new(),
             waiting: BTreeMap::new(),
             safe_gpus: BTreeMap::new(),
             now_s: NOW_S,
@@ -291,6 +334,23 @@ mod tests {
         let health = state.health();
         assert_eq!(health.warnings, ["node n1 has 1 GPU in safe mode: gpu-1 after a kernel fault: a b \"c\""]);
         assert!(health.healthy);
+    }
+
+    #[test]
+    fn messages_that_expired_unread_are_a_problem_and_then_a_warning_also_after_their_subscriber_has_gone_on() {
+        let (mut state, mut topic) = (healthy(), TopicInfo::default());
+        (topic.spec.name, topic.start) = ("alerts".into(), 1200);
+        let sink = json!({ "name": "sink", "offset": 1300, "epoch": 1, "expired": 1100, "expired_ms": NOW_S * 1000 });
+        topic.subscribers = from_value(json!([sink, { "name": "quick", "offset": 1200, "epoch": 1 }])).unwrap();
+        state.topics = vec![topic];
+        let expected = "unhealthy: topic alerts: 1,100 messages expired unread by subscriber sink, the last 0.0 s ago";
+        assert_eq!(state.health().to_string(), expected);
+        let mut after = |seconds, offset| {
+            (state.now_s, state.topics[0].subscribers[0].offset) = (NOW_S + seconds, offset);
+            (state.health().problems.len(), state.health().warnings.len())
+        };
+        let seen = [after(UNREAD_PROBLEM_S, 1300), after(UNREAD_WARNING_S, 1300), after(UNREAD_WARNING_S, 100)];
+        assert_eq!(seen, [(0, 1), (0, 0), (0, 1)]);
     }
 
     #[test]

@@ -30,6 +30,7 @@ pub mod overwrite;
 pub mod query;
 mod safe_mode;
 pub mod settings;
+mod stores;
 mod survey;
 mod udp_buffers;
 

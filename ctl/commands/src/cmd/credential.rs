@@ -111,7 +111,9 @@ pub async fn run(app: &App, verb: &CredentialVerb) -> CtlResult {
             ("limiting", done, Credential { holder: holder.clone(), key: None }, change)
         }
     };
-    let answer = ask(&app.cluster()?, &format!("{doing} {holder}"), SecurityVerb::Change(change)).await?;
+    let cluster = app.cluster()?;
+    let answer = ask(&cluster, &format!("{doing} {holder}"), SecurityVerb::Change(change)).await?;
+    crate::stores::await_backups(&cluster).await;
     let changed = answer == SecurityAnswer::Done { changed: true };
     out::print(app.global.output, &json!({ "credential": holder.to_string(), "key": key, "changed": changed }), |_| {
         let key = key.as_ref().map(|key| format!(" with key {key}")).unwrap_or_default();

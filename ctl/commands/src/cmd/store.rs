@@ -1,4 +1,7 @@
-//! `ringfleet store add-key|keys|encrypt`
+//! `ringfleet store list|add-key|keys|encrypt`
+
+mod list;
+mod others;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -10,6 +13,7 @@ use ringfleet_store::{Census, KEYS_VARIABLE, KeyId, Keyring, Location, Store};
 use serde::Serialize;
 use serde_json::json;
 
+use self::others::Others;
 use super::checkpoint::{attach, store_error, store_of_groups};
 use super::migrate::wait::Waiter;
 use crate::app::App;
@@ -23,6 +27,8 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 /// The verbs of `store`.
 #[derive(Debug, Subcommand)]
 pub enum StoreVerb {
+    /// List the cluster's stores, and what needs each.
+    List,
     /// Append a new random key to a key file, or create the file.
     AddKey {
         /// The key file.
@@ -61,6 +67,7 @@ pub struct EncryptArgs {
 /// Carries the verb out.
 pub async fn run(app: &App, verb: &StoreVerb) -> CtlResult {
     match verb {
+        StoreVerb::List => list::run(app).await,
         StoreVerb::AddKey { file, plaintext } => {
             let added = Keyring::add_key(file, *plaintext);
             let key = added.map_err(|error| CtlError::failed(format!("adding a key to {}", file.display()), error))?;
@@ -71,7 +78,9 @@ pub async fn run(app: &App, verb: &StoreVerb) -> CtlResult {
         StoreVerb::Keys { store } => {
             let attempt = "counting the objects of the store";
             let store = open(app, attempt, store.as_ref()).await?;
-            print(app, &store, &census(app, attempt, &store, false).await?)
+            // First, so that the count has the last object of a node that has just changed its key.
+            let others = Others::survey(app, &store).await;
+            print(app, &store, &census(app, attempt, &store, false).await?, &others)
         }
         StoreVerb::Encrypt(args) => encrypt(app, args).await,
     }
@@ -107,7 +116,9 @@ async fn encrypt(app: &App, args: &EncryptArgs) -> CtlResult {
         return Err(CtlError::failed(ENCRYPTING, cause));
     }
     out::say(format_args!("{} objects rewritten; every object has key {key}", thousands(census.rewritten)));
-    print(app, &store, &census)
+    let others =
+        if args.offline { Others::unchecked("the cluster's stores") } else { Others::survey(app, &store).await };
+    print(app, &store, &census, &others)
 }
 
 /// How far every node must be with a key.
@@ -178,36 +189,46 @@ struct Row {
     /// Whether new objects get it.
     writes: bool,
     in_key_file: bool,
+    /// Another store of the cluster that needs it.
+    needed_in: Option<String>,
+    /// Whether nothing in the cluster needs it.
+    removable: bool,
 }
 
 impl Row {
-    fn advice(&self) -> &'static str {
-        match (self.writes, self.objects > 0, self.in_key_file) {
-            (true, _, true) => "writes",
-            (true, _, false) => "writes; not in this key file",
-            (false, true, true) => "still needed",
-            (false, true, false) => "still needed; not in this key file",
-            (false, false, _) => "unused; can be removed",
+    fn advice(&self, others: &Others) -> String {
+        let absent = if self.in_key_file { "" } else { "; not in this key file" };
+        match (&self.needed_in, &others.unchecked) {
+            _ if self.writes => format!("writes{absent}"),
+            _ if self.objects > 0 => format!("still needed{absent}"),
+            (Some(store), _) => format!("still needed in {store}{absent}"),
+            (None, Some(what)) => format!("unused here; {what} could not be checked"),
+            (None, None) => "unused; can be removed".to_owned(),
         }
     }
 }
 
-fn print(app: &App, store: &Store, census: &Census) -> CtlResult {
+fn print(app: &App, store: &Store, census: &Census, others: &Others) -> CtlResult {
     let held = store.keyring().into_iter().flat_map(|keyring| {
         keyring.allows_plaintext().then_some(None).into_iter().chain(keyring.ids().into_iter().map(Some))
     });
     let (held, writing) = (held.collect::<Vec<_>>(), store.writing_key());
-    let others: BTreeSet<_> = census.objects.keys().copied().chain([writing]).filter(|it| !held.contains(it)).collect();
+    let absent: BTreeSet<_> = census.objects.keys().copied().chain([writing]).filter(|it| !held.contains(it)).collect();
     let row = |key: Option<KeyId>| Row {
         key: key.map_or_else(|| "plaintext".to_owned(), String::from),
         objects: census.objects.get(&key).copied().unwrap_or(0),
         writes: key == writing,
         in_key_file: held.contains(&key) || (key.is_none() && held.is_empty()),
+        needed_in: others.needed_in.get(&key).cloned(),
+        removable: key != writing
+            && !census.objects.contains_key(&key)
+            && !others.needed_in.contains_key(&key)
+            && others.unchecked.is_none(),
     };
-    let rows: Vec<_> = others.into_iter().chain(held.iter().copied()).map(row).collect();
+    let rows: Vec<_> = absent.into_iter().chain(held.iter().copied()).map(row).collect();
     out::print(app.global.output, &rows, |rows| {
         let mut table = Table::new(&["KEY", "OBJECTS", "STATE"]);
-        rows.iter().for_each(|row| table.row([row.key.clone(), thousands(row.objects), row.advice().to_owned()]));
+        rows.iter().for_each(|row| table.row([row.key.clone(), thousands(row.objects), row.advice(others)]));
         table.render()
     })
 }

@@ -104,7 +104,9 @@ pub(super) async fn limit_operator(app: &App, holder: &Holder, quota: &QuotaArgs
 }
 
 async fn change(app: &App, attempt: &str, done: &str, request: TenantChange) -> CtlResult {
-    let answer = ask(&app.cluster()?, attempt, SecurityVerb::Tenant(request)).await?;
+    let cluster = app.cluster()?;
+    let answer = ask(&cluster, attempt, SecurityVerb::Tenant(request)).await?;
+    crate::stores::await_backups(&cluster).await;
     let changed = answer == SecurityAnswer::Done { changed: true };
     let text = format!("{done}{}\n", if changed { "" } else { " (unchanged)" });
     out::print(app.global.output, &json!({ "changed": changed }), |_| text)

@@ -14,7 +14,7 @@ use super::{add_to_counters, apply, counters, host, printed, small, start_nodes,
 use crate::support::{BINARY, run};
 
 /// Runs a command with the key file, which must end with `code`. Returns stdout and stderr.
-fn with_keys(cluster: &TestCluster, keys: &Path, arguments: &str, code: i32) -> Result<String> {
+pub(super) fn with_keys(cluster: &TestCluster, keys: &Path, arguments: &str, code: i32) -> Result<String> {
     let mut command = Command::new(BINARY);
     let config = cluster.write_contexts(cluster.local.folder())?;
     command.env("RINGFLEET_STORE_KEYS", keys).args(["--config", &config, "--context", "operator", "--deadline", "60s"]);

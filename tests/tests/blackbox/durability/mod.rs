@@ -15,6 +15,7 @@ mod soak;
 mod store_faults;
 mod topics;
 mod traps;
+mod upkeep;
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Output};

@@ -14,16 +14,16 @@ use crate::full_oracles::oracle_of;
 use crate::support::{BINARY, run};
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../kernels/actors/data");
-const HEAD: &str = "---\napiVersion: ringfleet.io/v1alpha1";
+pub(super) const HEAD: &str = "---\napiVersion: ringfleet.io/v1alpha1";
 
-fn json_of(cluster: &TestCluster, arguments: &str) -> Result<Value> {
+pub(super) fn json_of(cluster: &TestCluster, arguments: &str) -> Result<Value> {
     let output = ctl(cluster, &format!("-o json {arguments}"))?;
     ensure!(output.status.success(), "{arguments}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
 /// Each set has its name as its type, and this in its `spec`.
-fn declare(cluster: &TestCluster, sets: &[(&str, &str)], more: &str) -> Result<()> {
+pub(super) fn declare(cluster: &TestCluster, sets: &[(&str, &str)], more: &str) -> Result<()> {
     let set = |(name, spec): &(&str, &str)| {
         format!("{HEAD}\nkind: ActorSet\nmetadata: {{name: {name}}}\nspec: {{type: {name}, shards: 2, {spec}}}\n")
     };
@@ -33,7 +33,7 @@ fn declare(cluster: &TestCluster, sets: &[(&str, &str)], more: &str) -> Result<(
 }
 
 /// Account 7 pays a large sum, under version 1 of the rules and version 2 of the model. Returns the payment's trace.
-fn raise_an_alert(cluster: &TestCluster) -> Result<Value> {
+pub(super) fn raise_an_alert(cluster: &TestCluster) -> Result<Value> {
     let spec = "durability: journal, recovery: {interval_ms: 3600000}";
     let sets = [("txmon.v2.account", &format!("{spec}, provenance: 7d")[..]), ("txmon.v2.case", spec)];
     declare(cluster, &sets, &format!("{HEAD}\nkind: Topic\nmetadata: {{name: txmon.v2.alerts}}\nspec: {{}}\n"))?;

@@ -147,9 +147,7 @@ fn each_tenant_keeps_its_own_table_and_state_through_a_restart_and_a_restore() {
         })
         .await?;
         let restore = format!("checkpoint restore {folder} --store {} --deadline 1m", store.path().display());
-        says(&new, &restore, 1, "no tenant `risk`").await?;
-        says(&new, "tenant apply risk", 0, "").await?;
-        says(&new, &restore, 0, "").await?;
+        says(&new, &restore, 0, "tenants: 2").await?;
         ensure!(add(&new, "risk").await? == 300);
         Ok(())
     });

@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use ringfleet_proto::control::audit::{AuditEntry, AuditEvent, AuditLog, Hash, Link, hex};
+use ringfleet_proto::control::backup::RESUME_ACTION;
 use serde::{Deserialize, Serialize};
 
 /// The last instant that RFC 3339 can write. A reporter's clock may say anything.
@@ -39,6 +40,13 @@ impl Line {
         let AuditEvent { time_ms, who, key, via, action, target, detail, outcome, reason, count } = event;
         let (seq, time, previous, hash) = (link.seq, time(time_ms), hex(previous), hex(&link.hash));
         Self { log, seq, time, time_ms, who, key, via, action, target, detail, outcome, reason, count, previous, hash }
+    }
+
+    /// If the log resumes with it after a restore, the entry that it follows.
+    pub(super) fn resumes_after(&self) -> Option<u64> {
+        let detail: serde_json::Value =
+            serde_json::from_str(&self.detail).ok().filter(|_| self.action == RESUME_ACTION)?;
+        detail["after"].as_u64()
     }
 
     /// Its place and the one before it, if every field agrees with its hash.

@@ -87,7 +87,11 @@ impl Pages {
         if self.end.is_some_and(|end| self.after >= end) {
             return Ok(None);
         }
-        let AuditPage { mut previous, entries, head } = self.fetch(self.after).await?;
+        let page = self.fetch(self.after).await?;
+        if let Some(cause) = lost_in_restore(&page, self.after).filter(|_| self.is_strict) {
+            return Err(CtlError::failed(READING, cause));
+        }
+        let AuditPage { mut previous, entries, head } = page;
         if self.after > head.seq {
             return Err(CtlError::failed(READING, format!("it ends at entry {}, before {}", head.seq, self.after)));
         }
@@ -102,6 +106,19 @@ impl Pages {
         (self.after, self.is_strict) = (lines.last().map_or(end, |line| line.seq), true);
         Ok(Some(lines))
     }
+}
+
+/// If a restore has skipped the number `seq`, says so. `page` is the one behind that entry.
+fn lost_in_restore(page: &AuditPage, seq: u64) -> Option<String> {
+    let (last, next) = (page.previous.seq, page.entries.first()?);
+    (last < seq && seq + 1 < next.link.seq).then(|| {
+        let (at, seq) = (time(next.event.time_ms), next.link.seq);
+        let lost = if last == 0 { "the entries before".to_owned() } else { format!("the entries after {last}") };
+        format!(
+            "the cluster was restored at {at} without {lost}; its log resumes with entry {seq}, so begin a new export with --after {}",
+            seq - 1
+        )
+    })
 }
 
 /// Carries the verb out.
@@ -125,6 +142,11 @@ async fn list(app: &App, log: AuditLog, limit: u64) -> CtlResult {
     let (mut pages, mut lines) = (Pages::new(app, log, 0)?, Vec::new());
     let head = pages.fetch(u64::MAX).await?.head.seq;
     (pages.after, pages.end) = (head.saturating_sub(limit), Some(head));
+    // A restore may have skipped numbers, and the entries before those count too.
+    let page = pages.fetch(pages.after).await?;
+    if let Some(next) = page.entries.first().filter(|_| page.previous.seq < pages.after) {
+        pages.after = page.previous.seq.saturating_sub(limit.saturating_sub(head.saturating_sub(next.link.seq) + 1));
+    }
     while let Some(page) = pages.next().await? {
         lines.extend(page);
     }

@@ -9,7 +9,7 @@ use ringfleet_proto::control::audit::{AuditLog, Link, hex};
 use serde_json::json;
 
 use super::line::Line;
-use super::{LogArgs, Pages};
+use super::{LogArgs, Pages, lost_in_restore};
 use crate::app::App;
 use crate::error::{CtlError, CtlResult};
 use crate::out;
@@ -38,6 +38,9 @@ struct Chain {
     log: AuditLog,
     from: u64,
     last: Option<Link>,
+    count: u64,
+    /// Where a restore has skipped numbers: the entries before and after.
+    skips: Vec<(u64, u64)>,
 }
 
 impl Chain {
@@ -58,18 +61,30 @@ impl Chain {
                 end.saturating_add(1)
             ));
         }
-        if previous.seq > end {
+        let resumes_after = line.resumes_after().filter(|_| previous.seq > end);
+        if let Some(after) = resumes_after.filter(|after| *after < end) {
+            let lost = entries(after + 1, end);
+            return Err(format!(
+                "{lost} not in the cluster, which was restored without them; check the entries from here on with --from {seq}"
+            ));
+        }
+        if resumes_after == Some(end) {
+            self.skips.push((end, seq));
+        } else if previous.seq > end {
             let hint = if self.last.is_none() {
                 format!("; if the export began there, pass --from {seq}")
             } else {
                 String::new()
             };
-            return Err(format!("{} missing before entry {seq}{hint}", entries(end + 1, previous.seq)));
+            return Err(format!(
+                "{} missing before entry {seq}{hint}",
+                entries(end + 1, resumes_after.unwrap_or(previous.seq))
+            ));
         }
-        if self.last.is_some_and(|last| last != previous) {
+        if self.last.is_some_and(|last| last.hash != previous.hash) {
             return Err(format!("entry {seq} does not follow entry {end}: one of them was edited"));
         }
-        self.last = Some(link);
+        (self.last, self.count) = (Some(link), self.count + 1);
         Ok(())
     }
 
@@ -101,7 +116,7 @@ fn entries(first: u64, last: u64) -> String {
 
 pub(super) async fn run(app: &App, args: &VerifyArgs) -> CtlResult {
     let (log, attempt) = (args.log.log(), "verifying the audit log");
-    let mut chain = Chain { log, from: args.from.unwrap_or(1), last: None };
+    let mut chain = Chain { log, from: args.from.unwrap_or(1), last: None, count: 0, skips: Vec::new() };
     for path in &args.files {
         let attempt = format!("verifying {}", path.display());
         let file = File::open(path).map_err(|error| CtlError::usage(&attempt, error))?;
@@ -122,6 +137,8 @@ pub(super) async fn run(app: &App, args: &VerifyArgs) -> CtlResult {
     let through = through.unwrap_or(page.head.seq);
     let cause = if end > page.head.seq {
         format!("the cluster's log ends at entry {}, but there is an entry {end}", page.head.seq)
+    } else if let Some(cause) = lost_in_restore(&page, end) {
+        format!("the files agree with themselves, but the cluster cannot vouch for entry {end}: {cause}")
     } else if end > through {
         format!("the files go on to entry {end}, beyond --through {through}")
     } else if end < through {
@@ -129,9 +146,14 @@ pub(super) async fn run(app: &App, args: &VerifyArgs) -> CtlResult {
     } else if chain.last.is_some() && page.previous.seq != end {
         format!("the cluster no longer has the hash of entry {end}; add the exports up to entry {}", page.previous.seq)
     } else if chain.last.is_some_and(|last| last != page.previous) {
-        format!("entry {end} has another hash in the cluster: the entries were rewritten, or are another cluster's")
+        format!(
+            "entry {end} has another hash in the cluster: the entries were rewritten, or are another cluster's, or a restore has replaced them"
+        )
     } else {
-        let (count, hash) = (end - (chain.from - 1), hex(&page.previous.hash));
+        let (count, hash) = (chain.count, hex(&page.previous.hash));
+        for (last, next) in &chain.skips {
+            out::say(format_args!("a restore has skipped from entry {last} to {next}; any entries between were lost"));
+        }
         let value = json!({ "log": log, "entries": count, "first": chain.from, "last": end, "hash": hash });
         return out::print(app.global.output, &value, |_| match count {
             0 => "there is no entry\n".to_owned(),

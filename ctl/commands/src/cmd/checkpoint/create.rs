@@ -45,7 +45,11 @@ pub(super) async fn run(app: &App, args: &CreateArgs) -> CtlResult {
     if names.is_empty() {
         return Err(CtlError::refused("taking a checkpoint", "no set is durable; see spec.durability in the manifest"));
     }
-    let mut rows = Vec::new();
+    let (mut rows, mut origins) = (Vec::new(), Vec::new());
+    if args.move_to.is_some() {
+        let moving = groups::list(&cluster).await?.into_iter().filter(|group| names.contains(&group.name));
+        origins.extend(moving.map(|group| group.store));
+    }
     for group in names {
         cluster.deadline = app.env.now() + app.global.deadline;
         if let Some(location) = &args.move_to {
@@ -55,7 +59,17 @@ pub(super) async fn run(app: &App, args: &CreateArgs) -> CtlResult {
         let (attempt, verb) = (format!("checkpointing group {group}"), AdminVerb::Checkpoint { group: group.clone() });
         rows.extend(request(&cluster, &attempt, verb, &group, &args.wait).await?);
     }
-    if args.wait.no_wait { Ok(()) } else { list::print(app, &rows) }
+    if args.wait.no_wait {
+        return Ok(());
+    }
+    list::print(app, &rows)?;
+    match &args.move_to {
+        Some(location) => {
+            cluster.deadline = app.env.now() + app.global.deadline;
+            super::transfer::finish(&cluster, location, &origins, args.wait.timeout).await
+        }
+        None => Ok(()),
+    }
 }
 
 /// Sends a request that ends with a checkpoint of `group`, and returns that unless told not to wait.
@@ -119,7 +133,7 @@ async fn move_group(cluster: &Cluster, group: &str, location: &Location, wait: &
     };
     let asked = cluster.client.move_group(group.to_owned(), to.clone(), cluster.time_left()).await;
     asked.map_err(|error| call_error(&attempt, &error))?;
-    out::say(format_args!("{attempt}: accepted; give the nodes this --store before their next start"));
+    out::say(format_args!("{attempt}: accepted; `ringfleet store list` shows what still needs the old store"));
     if wait.no_wait {
         return Ok(None);
     }

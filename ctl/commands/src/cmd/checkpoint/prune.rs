@@ -12,7 +12,7 @@ use super::source::{attach, newest, require_all_groups, store_error, store_of_gr
 use crate::app::{App, unexpected};
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Table, thousands};
-use crate::{groups, node_store};
+use crate::{groups, node_store, stores};
 
 const ATTEMPT: &str = "pruning the store";
 
@@ -62,9 +62,13 @@ pub(super) async fn prune(app: &App, args: &PruneArgs) -> CtlResult {
         groups.partition(|group| group.store.id == store.id() || !group.serving);
     let mut unused = unused(stored, &groups, &args.folders).map_err(|cause| CtlError::refused(ATTEMPT, cause))?;
     // A topic outlives its group. One that has moved to another store with its group has the same folder there.
-    let is_elsewhere = |folder: &str| elsewhere.iter().any(|group| group.prefix == folder);
-    for topic in crate::cmd::topic::all(&cluster).await? {
-        if !is_elsewhere(&topic.folder) && unused.remove(&topic.folder) {
+    let (topics, stores) = (crate::cmd::topic::all(&cluster).await?, stores::list(&cluster).await?);
+    let is_elsewhere = |name: &String, folder: &str| {
+        elsewhere.iter().any(|group| group.prefix == folder)
+            || stores.iter().any(|other| other.store.id != store.id() && other.topics.contains(name))
+    };
+    for topic in topics {
+        if !is_elsewhere(&topic.spec.name, &topic.folder) && unused.remove(&topic.folder) {
             let reason = format!("topic {} is stored in {}", topic.spec.name, topic.folder);
             if args.folders.contains(&topic.folder) {
                 return Err(CtlError::refused(ATTEMPT, format!("{reason}; nothing was deleted")));

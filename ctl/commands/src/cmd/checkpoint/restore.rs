@@ -8,6 +8,7 @@ use ringfleet_store::{Location, StoreError};
 
 use super::create::{WaitArgs, await_checkpoint, request};
 use super::list;
+use super::security::{self, SecurityArgs};
 use super::source::{attach, find, store_error};
 use crate::app::App;
 use crate::cmd::topic;
@@ -34,6 +35,8 @@ pub struct RestoreArgs {
     #[arg(long)]
     current_tables: bool,
     #[command(flatten)]
+    security: SecurityArgs,
+    #[command(flatten)]
     wait: WaitArgs,
 }
 
@@ -42,7 +45,7 @@ pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
     let mut cluster = app.cluster()?;
     let nodes = query::nodes(&cluster).await?;
     let store = attach(&app.env, &args.store).await?;
-    let (checkpoint, manifest) = find(&store, &attempt, &args.checkpoint).await?;
+    let (checkpoint, mut manifest) = find(&store, &attempt, &args.checkpoint).await?;
     let verified = store.verify(&checkpoint).await;
     let is_unused =
         |error| (args.no_journal && is_below(error, "journal/")) || (args.current_tables && is_below(error, "tables/"));
@@ -65,10 +68,15 @@ pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
         thousands(verified.actors),
         thousands(journaled)
     ));
+    if !args.current_tables && journaled > 0 {
+        super::tables::check_journal(&store, &attempt, &manifest).await?;
+    }
+    for topic in &mut manifest.topics {
+        store.drop_expired(topic).await.map_err(|error| store_error(&attempt, &error))?;
+    }
+    // Before any of its data can be read, and before tables need their tenants.
+    security::restore(app, &cluster, (&store, &args.store), (&attempt, &manifest), &args.security).await?;
     if !args.current_tables {
-        if journaled > 0 {
-            super::tables::check_journal(&store, &attempt, &manifest).await?;
-        }
         super::tables::restore(app, &cluster.client, &store, &attempt, &manifest.tables).await?;
     }
     let group = full_name(tenant_of(&manifest.group), args.group.as_deref().unwrap_or(&manifest.group));

@@ -27,7 +27,7 @@ pub(crate) async fn attach(env: &Env, location: &Location) -> CtlResult<Store> {
 }
 
 /// A tenant knows only its own groups, and would take those of the others for deleted.
-pub(super) fn require_all_groups(cluster: &Cluster, attempt: &str) -> CtlResult {
+pub(crate) fn require_all_groups(cluster: &Cluster, attempt: &str) -> CtlResult {
     if cluster.client.tenant() == TENANT_DEFAULT {
         return Ok(());
     }

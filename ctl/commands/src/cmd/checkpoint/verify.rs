@@ -50,7 +50,8 @@ impl Row {
     async fn read(store: &Store, checkpoint: &CheckpointRef) -> Self {
         let mut verified = store.verify(checkpoint).await;
         // A recovery reads no topic, so the store leaves them out. It has reported a manifest that cannot be read.
-        for topic in store.read_manifest(checkpoint).await.map(|manifest| manifest.topics).unwrap_or_default() {
+        for mut topic in store.read_manifest(checkpoint).await.map(|manifest| manifest.topics).unwrap_or_default() {
+            verified.problems.extend(store.drop_expired(&mut topic).await.err());
             verified.problems.extend(store.verify_topic(&topic).await.unwrap_or_else(|error| vec![error]));
         }
         Self::new(&checkpoint.prefix, checkpoint.id, verified)

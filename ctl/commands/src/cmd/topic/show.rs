@@ -49,6 +49,10 @@ pub(super) fn page(topic: &TopicInfo) -> String {
             table.row([subscriber.name.clone(), subscriber.offset.to_string(), thousands(lag)]);
         }
         text += &format!("\n{}", table.render());
+        for subscriber in topic.subscribers.iter().filter(|subscriber| subscriber.expired > 0) {
+            let (count, last) = (thousands(subscriber.expired), crate::groups::timestamp(subscriber.expired_ms));
+            text += &format!("{count} messages expired unread by {}, the last at {last}\n", subscriber.name);
+        }
     }
     text
 }
