@@ -30,14 +30,6 @@ RF_SLOW void learn_costs(Shared &s) {
 
 RF_FN u32 cost_of(const Shared &s, const SetEntry &set) { return METERED ? s.set_cost[&set - s.sets] : SPILL.each; }
 
-// A message is charged at its first slot.
-RF_FN u32 cost_at(const Shared &s, u32 j) {
-    const Head h = head_of(s, j);
-    if (is_control(h.bits) || (LONG_MESSAGES && is_continuation(h.bits))) return 0;
-    const SetEntry *set = set_of(s, h.to_set);
-    return set == nullptr ? 1 : cost_of(s, *set);
-}
-
 RF_FN void make_hole(Shared &s, u32 j) { set_bits_at(s, j, RINGFLEET_FLAG_CONTROL << RINGFLEET_FLAGS_SHIFT); }
 
 // The sum over this lane and those below it.
@@ -56,6 +48,29 @@ RF_FN u32 slots_after_at(const Shared &s, u32 j) {
     if (!BULK || following != RINGFLEET_SLOTS_MASK) return following;
     const u32 exact = is_bulk(bits) ? s.stage[chunk_at(j, 2)].y : is_continuation(bits) ? word & 0xffff : 0;
     return exact > following && exact < RINGFLEET_BULK_SLOTS_MAX ? exact : following;
+}
+
+RF_FN bool skips_ingress(const Shared &s) { return s.counters[RF_COUNTER(ingress_done)] < s.skip_until; }
+
+// Whether slot `j` goes back to the host unhandled (hand_back.cuh).
+RF_FN bool is_handed_back(const Shared &s, u32 j) {
+    if (s.hands_back == 0 || j < s.timers_take) return false;
+    return is_ingress(s, j) ? skips_ingress(s) : (s.hands_back & RETURNS_RINGS) != 0 && !is_control(bits_at(s, j));
+}
+
+// A message is charged at its first slot.
+RF_FN u32 cost_at(const Shared &s, u32 j) {
+    const Head h = head_of(s, j);
+    if (LONG_MESSAGES && is_continuation(h.bits)) return 0;
+    if (is_handed_back(s, j)) {
+#if RF_BULK
+        if (j == s.gathered_at && !is_ingress(s, j)) return s.gather_slots;
+#endif
+        return is_ingress(s, j) || !LONG_MESSAGES ? 1 : slots_after_at(s, j) + 1;
+    }
+    if (is_control(h.bits)) return 0;
+    const SetEntry *set = set_of(s, h.to_set);
+    return set == nullptr ? 1 : cost_of(s, *set);
 }
 
 #if RF_BULK

@@ -2,6 +2,7 @@
 #pragma once
 #include "bell_lanes.cuh"
 #include "frame.cuh"
+#include "hand_back.cuh"
 #include "run.cuh"
 #include "shadow.cuh"
 #include "shed.cuh"
@@ -341,6 +342,7 @@ RF_SLOW void learn_tables(const Params &p, Shared &s, u32 me) {
     cache_sets(p, s, true);
     cache_sets(p, s, false);
     if (METERED && t == 0) learn_costs(s);
+    if (t == 0) learn_hand_backs(p, s, me);
 #if RF_WIDE
     if (t == 0) learn_wide_sets(s);
 #endif

@@ -45,6 +45,9 @@ static constexpr u32 MANY = 8; // messages of one bucket, all of one actor most 
 // In `KnownShard::growth`: what the host had said when the tables were read (growth.cuh).
 static constexpr u32 MAY_GROW = 1, OFFERED = 2;
 
+// In `Shared::hands_back`.
+static constexpr u32 SKIPS_INGRESS = 1, RETURNS_RINGS = 2;
+
 struct KnownShard {
     u32 index; // into routes and shards; NONE: empty
     u32 base, capacity;
@@ -110,6 +113,7 @@ struct Shared {
     u64 timers_set;     // base of the numbers of new timers
     u64 chores_ns, expiry_ns;  // when the block has something to do between batches (chores.cuh); when it looks for idle actors
     u64 pass_ms, last_pass_ms; // when this search for idle actors began, and the one before it
+    u64 skip_until;            // the ingress is dropped up to this position (hand_back.cuh)
     u64 offer;                 // the table that a shard is moving into (growth.cuh)
     u32 ready[SCAN_WARPS];
     u32 batch, later_count, spill_live, spill_fresh, spill_free, spill_free_pages, spill_ready, tables_version, tables_wanted, stop;
@@ -126,6 +130,7 @@ struct Shared {
     u32 overflow_live;               // in all overflow queues
     u32 shed_order;                  // the last that was carried out
     u32 frozen;                      // not 0: it handles nothing (transfer.cuh)
+    u32 hands_back;                  // SKIPS_INGRESS and RETURNS_RINGS
     u32 scratch;                     // for steps between batches
     u32 sweep, swept; // the shard that is being swept, by its place in `shards`, or NONE; how many groups of it are done
     u32 expiry_shard, expiry_next;   // the search for idle actors: a place in `shards`, or NONE between two passes; the next record there

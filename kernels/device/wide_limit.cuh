@@ -66,7 +66,7 @@ RF_SLOW void limit_wide(Shared &s) {
     const u32 lane = threadIdx.x & 31;
 #pragma unroll 1
     for (u32 base = threadIdx.x - lane; base < s.batch; base += THREADS) {
-        const u32 j = base + lane, marks = __ballot_sync(~0u, j >= s.timers_take && j < s.batch && is_wide_at(s, j));
+        const u32 j = base + lane, marks = __ballot_sync(~0u, j >= s.timers_take && j < s.batch && is_wide_at(s, j) && !is_handed_back(s, j));
         if (lane == 0) s.wide.marks[base / 32] = marks;
         if (lane == 0 && marks != 0) atomicAdd(&s.wide.arrived, __popc(marks));
     }

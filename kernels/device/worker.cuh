@@ -366,6 +366,7 @@ RF_FN void run_worker(const Params &p, Shared &s, u32 me) {
         }
         RF_PHASE(2);
         if (METERED) frame_batch(p, s, me, team);
+        if (s.hands_back != 0) RF_WITH_SAVED(hand_back(p, s, me, team), round, start, team.size);
         sample_key(p, s, me);
 #pragma unroll 1
         while (true) {

@@ -224,7 +224,7 @@ device_structs! {
         peer_heads: [u64; DEVICES],
         /// Pages for overflow queues and timers (`device/pool.cuh`).
         pool: u64,
-        /// [`PoolHeader`].
+        /// [`PoolHeader`], and then a u64 for each worker: the position up to which it skips its ingress.
         pool_header: u64,
         /// A u32 for each page: whether it is in use, and its successor.
         pool_links: u64,
@@ -308,8 +308,10 @@ device_structs! {
         timers_paused: u32,
         /// Host: sequence number << 16 | id of the set to shed. Workers read it when they adopt new tables.
         shed_order: u32,
+        /// Host: not 0: workers return what is in their rings (`device/hand_back.cuh`). Read like `shed_order`.
+        returns_rings: u32,
         /// Must be 0.
-        host_spare: [u32; 28],
+        host_spare: [u32; 27],
         /// Messages in overflow queues.
         messages: u32,
         /// Pages in use.

@@ -15,6 +15,7 @@
 //! | `send`, `spill` | routes, places in rings, messages that found no room |
 //! | `pool`, `overflow`, `timer_store` | pages that all workers share; the queues and timers that grow in them |
 //! | `shed`, `dead_letters` | shedding a set's backlog; dead letters by set and reason |
+//! | `hand_back` | giving unread messages back to the host |
 //! | `rounds`, `handle` | the parts of a worker's round |
 //! | `alone`, `worker` | the round of a worker with little to do, and that of the whole block |
 //! | `router` | the block that reads host memory |

@@ -119,6 +119,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "fold.cuh",
     "frame.cuh",
     "growth.cuh",
+    "hand_back.cuh",
     "handle.cuh",
     "hlc.cuh",
     "hot.cuh",

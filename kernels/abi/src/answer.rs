@@ -16,6 +16,9 @@ use crate::reason::Verdict;
 /// The `fault` of a [`Verdict::BadMessage`] for a message whose timestamp is too far ahead (C6). No handler fault has this code.
 pub const FAULT_STAMP_AHEAD: u32 = 0xFFFF;
 
+/// Set in the stamp of each slot that a worker [returns](crate::Control::ReturnRings). No clock reaches this bit.
+pub const STAMP_RETURNED: u64 = 1 << 63;
+
 /// The payload of a verdict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Pod, Zeroable)]
 #[repr(C)]
@@ -59,6 +62,14 @@ impl Envelope {
         }
         let verdict = Verdict::from_code(self.kind)?;
         Some((verdict, bytemuck::pod_read_unaligned(&self.payload[..size_of::<VerdictBody>()])))
+    }
+
+    /// The verdict that a worker has [skipped](crate::Control::SkipIngress) its ingress from `position` on: `busy`, from no set.
+    #[must_use]
+    pub fn skipped(worker: WorkerIndex, position: u64) -> Envelope {
+        let of_nobody = Envelope { from_set: SetId::CLIENT.0, to_set: SetId::NONE.0, ..Envelope::default() };
+        let body = VerdictBody { position, worker: worker.0, ..VerdictBody::default() };
+        Envelope::verdict(&of_nobody, Verdict::Busy, body, Hlc::ZERO)
     }
 
     /// The marker that opens the gate of `shard` for messages of clients.

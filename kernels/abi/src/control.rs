@@ -339,6 +339,22 @@ pub enum Control {
         /// Who reaches it.
         border: Border,
     },
+    /// A worker drops what it has not begun to handle of its ingress, and counts it as done. The host has a copy, and pushes nothing
+    /// behind `until` before the worker is done with that. [Verdicts](crate::Envelope::skipped) say where it began. May overtake other
+    /// controls.
+    SkipIngress {
+        /// The worker.
+        worker: WorkerIndex,
+        /// The position behind the last envelope that it was given.
+        until: u64,
+    },
+    /// While this is on, workers send what they take from each other's rings to the egress, unhandled and
+    /// [marked](crate::answer::STAMP_RETURNED). A flush promises that egress too. C3: the host turns it off only after a flush of routes
+    /// that all lead to the egress, and routes nothing to a worker before another flush. May overtake controls of other kinds.
+    ReturnRings {
+        /// Whether it begins.
+        is_on: bool,
+    },
 }
 
 /// A control word that this version does not understand.
@@ -380,6 +396,8 @@ closed_list! {
     /// | bind_table | set | slot | table |
     /// | shadow | set | shard, step | ticket |
     /// | border | set | tenant | guest tag and actors per shard << 32, guests, guests |
+    /// | skip_ingress | | worker | until |
+    /// | return_rings | | is on | |
     ControlOp {
         /// [`Control::AddSet`].
         AddSet = 1, "add_set";
@@ -431,6 +449,10 @@ closed_list! {
         Border = 24, "border";
         /// [`Control::Probe`].
         Probe = 25, "probe";
+        /// [`Control::SkipIngress`].
+        SkipIngress = 26, "skip_ingress";
+        /// [`Control::ReturnRings`].
+        ReturnRings = 27, "return_rings";
     }
 }
 
@@ -493,6 +515,8 @@ impl Control {
             Control::DropTable { .. } => ControlOp::DropTable,
             Control::Shadow { .. } => ControlOp::Shadow,
             Control::Border { .. } => ControlOp::Border,
+            Control::SkipIngress { .. } => ControlOp::SkipIngress,
+            Control::ReturnRings { .. } => ControlOp::ReturnRings,
         }
     }
 
@@ -591,6 +615,8 @@ impl Control {
                 (word.set, word.small) = (set.0, [is_on.into(), key.is_some().into()]);
                 word.words[0] = key.unwrap_or(0);
             }
+            Control::SkipIngress { worker, until } => (word.small[0], word.words[0]) = (worker.0, until),
+            Control::ReturnRings { is_on } => word.small[0] = is_on.into(),
             Control::ActorMemory { bytes } => word.words[0] = bytes,
             Control::LoadTable { table } | Control::DropTable { table } => word.words[0] = table,
             Control::BindTable { set, slot, table } => {
@@ -670,6 +696,8 @@ impl Control {
                 Control::Configure { set: set_of(word)?, expire_after_ms: word.words[0], is_recovering: first != 0 }
             }
             ControlOp::Border => Control::Border { set: set_of(word)?, border: Border::parse(first, word.words)? },
+            ControlOp::SkipIngress => Control::SkipIngress { worker: peer_of(first)?, until: word.words[0] },
+            ControlOp::ReturnRings => Control::ReturnRings { is_on: first != 0 },
             ControlOp::ActorMemory => Control::ActorMemory { bytes: word.words[0] },
             ControlOp::Probe => {
                 Control::Probe { set: set_of(word)?, key: (second != 0).then_some(word.words[0]), is_on: first != 0 }
@@ -727,7 +755,7 @@ fn peer_of(index: u16) -> Option<WorkerIndex> {
 mod tests {
     use super::*;
 
-    fn all() -> [Control; 33] {
+    fn all() -> [Control; 35] {
         let shard = ShardId::new(SetId(3), ShardIndex(9));
         let add = |keys, type_index, restart| Control::AddSet {
             set: SetId(3),
@@ -772,6 +800,8 @@ mod tests {
             Control::Border { set: SetId(3), border: Border { tenant: 2, guest_tag: 9, ..Border::DEFAULT } },
             Control::Probe { set: SetId(3), key: Some(0), is_on: true },
             Control::Probe { set: SetId(3), key: None, is_on: false },
+            Control::SkipIngress { worker: WorkerIndex(600), until: u64::MAX },
+            Control::ReturnRings { is_on: true },
         ]
     }
 

@@ -218,6 +218,7 @@ const WORDS: &[Constant<'static>] = constants![
     UNMIX64_SECOND = operation::UNMIX64_SECOND,
     KIND_CHILD_FAILED = KIND_CHILD_FAILED,
     FAULT_STAMP_AHEAD = crate::answer::FAULT_STAMP_AHEAD,
+    STAMP_RETURNED = crate::answer::STAMP_RETURNED,
     SET_NONE = SetId::NONE.0,
     SET_CLIENT = SetId::CLIENT.0,
     HLC_COUNTER_BITS = COUNTER_BITS,

@@ -270,10 +270,16 @@ impl Port {
     }
 
     pub(crate) fn submit(&mut self, control: Control) -> Result<(), Full> {
-        if self.events.len() + self.tables.unanswered() >= EVENTS_MAX {
-            return Err(Full);
-        }
         match control {
+            Control::SkipIngress { worker, until } => {
+                self.page.workers.get(usize::from(worker.0)).inspect(|page| page.hand_back.skip_until(until));
+                Ok(())
+            }
+            Control::ReturnRings { is_on } => {
+                self.page.workers.iter().for_each(|page| page.hand_back.return_rings(is_on));
+                Ok(())
+            }
+            _ if self.events.len() + self.tables.unanswered() >= EVENTS_MAX => Err(Full),
             Control::Lease { deadline_ns } => {
                 // Release: pairs with the acquire at the begin of a round, which then sees every control submitted
                 // before.

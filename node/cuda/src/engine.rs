@@ -2,6 +2,7 @@
 //! (`ringfleet-process`).
 
 use std::collections::BTreeMap;
+use std::mem::offset_of;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use ringfleet_abi::{Control, SetId, ShadowStep, Status};
 use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::{ARENA_BYTES_MAX, RECORD_UNIT_BYTES};
 use ringfleet_kernels::geometry::TABLE_LIST_BYTES;
-use ringfleet_kernels::layout::{Growth, SetEntry, SetRules, ShardEntry};
+use ringfleet_kernels::layout::{Growth, PoolHeader, SetEntry, SetRules, ShardEntry};
 use ringfleet_kernels::{DeviceType, Geometry, Variant};
 
 use super::code::{Code, NotMade, Place};
@@ -219,6 +220,14 @@ impl CudaEngine {
                 self.flow.shed(set);
                 return Ok(());
             }
+            Control::SkipIngress { worker, until } => {
+                self.tables.change((worker.0 < self.workers()).then_some(TableWrite::SkipUntil(worker.0, until)));
+                return Ok(());
+            }
+            Control::ReturnRings { is_on } => {
+                self.tables.change(Some(TableWrite::ReturnsRings(is_on)));
+                return Ok(());
+            }
             Control::Probe { set, key, is_on } => {
                 self.spans.probe(set, key, is_on);
                 return Ok(());
@@ -340,6 +349,12 @@ impl CudaEngine {
                     memory.routes.write((base + shards) * 2, last, copy)?;
                 }
                 TableWrite::Tag(place, entry) => memory.tags.write(place * 8, &[entry], copy)?,
+                TableWrite::SkipUntil(worker, until) => {
+                    memory.pool.header.write(size_of::<PoolHeader>() + usize::from(worker) * 8, &[until], copy)?;
+                }
+                TableWrite::ReturnsRings(is_on) => {
+                    memory.pool.header.write(offset_of!(PoolHeader, returns_rings), &[u32::from(is_on)], copy)?;
+                }
             }
         }
         port::set_tables_version(memory, version);

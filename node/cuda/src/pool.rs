@@ -55,7 +55,7 @@ impl Pool {
         let links = device(pool_pages as usize * 4)?;
         let queues = device(workers * geometry.spill_rings() as usize * size_of::<OverflowQueue>())?;
         let timer_pages = device(workers * timer_pages_max as usize * 4)?;
-        let header = device(size_of::<PoolHeader>())?;
+        let header = device(size_of::<PoolHeader>() + workers * 8)?;
         let backlog = device(SET_IDS * 4)?;
         let dead_letters = device(DEAD_LETTER_CELLS * size_of::<DeadLetterCell>())?;
         let handled = device(SETS_PER_DEVICE_MAX as usize * 8)?;

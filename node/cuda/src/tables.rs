@@ -65,6 +65,10 @@ pub(crate) enum TableWrite {
     Routes(u32, Vec<u16>),
     /// The entry of a tag, in its place.
     Tag(usize, u64),
+    /// The position up to which a worker skips its ingress.
+    SkipUntil(u16, u64),
+    /// Whether workers return what is in their rings.
+    ReturnsRings(bool),
 }
 
 /// The memory of a shard.
@@ -265,6 +269,8 @@ impl Tables {
             | Control::Resume
             | Control::Budget { .. }
             | Control::Shed { .. }
+            | Control::SkipIngress { .. }
+            | Control::ReturnRings { .. }
             | Control::Probe { .. }
             | Control::ActorMemory { .. }
             | Control::Stop => Ok(()),
@@ -473,7 +479,7 @@ impl Tables {
         }
     }
 
-    fn change(&mut self, write: Option<TableWrite>) {
+    pub(super) fn change(&mut self, write: Option<TableWrite>) {
         self.writes.extend(write);
         if !self.changed {
             self.changed = true;

@@ -28,6 +28,7 @@
 
 mod account;
 mod budget;
+mod hand_back;
 pub mod members;
 mod shadows;
 mod tables;
@@ -189,6 +190,8 @@ pub struct GroupDevice<M: ?Sized> {
     joining: Option<Joining>,
     known: Known,
     budgets: Budgets,
+    /// Orders to hand unread messages back that a member has had no room for.
+    hand_backs: Vec<(usize, Control)>,
     tables: GroupTables,
     shadows: GroupShadows,
     /// Workers of each member.
@@ -239,6 +242,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
             joining: None,
             known: Known::default(),
             budgets: Budgets::default(),
+            hand_backs: Vec::new(),
             tables: GroupTables::default(),
             shadows: GroupShadows::default(),
             each,
@@ -314,7 +318,8 @@ impl<M: Member + ?Sized> GroupDevice<M> {
 
     /// Gives members what waits, as far as they have room and commits are flushed.
     fn give(&mut self) {
-        while self.tend_members() {
+        let may_give = self.give_hand_backs();
+        while self.tend_members() && may_give {
             let waiting = self.held.len();
             if let Some(&Held::Control(control)) = self.held.front()
                 && !self.give_one(control)
@@ -663,6 +668,10 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
             }
             Control::Budget { .. } | Control::Shed { .. } => {
                 self.submit_flow(control);
+                Ok(())
+            }
+            Control::SkipIngress { .. } | Control::ReturnRings { .. } => {
+                self.submit_hand_back(control);
                 Ok(())
             }
             _ if self.held.len() + self.events.len() >= HELD_MAX => Err(Full),

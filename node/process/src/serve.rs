@@ -531,7 +531,13 @@ impl<E: Engine> Service<'_, E> {
                 self.read_socket(Duration::ZERO)?;
             }
             // A route commit may be waiting for the room that these make (C9).
-            let overtakes = matches!(control, Control::Budget { .. } | Control::Shed { .. });
+            let overtakes = matches!(
+                control,
+                Control::Budget { .. }
+                    | Control::Shed { .. }
+                    | Control::SkipIngress { .. }
+                    | Control::ReturnRings { .. }
+            );
             if !overtakes || self.engine.submit(control).is_err() {
                 self.waiting.push_back(control);
             }

@@ -299,7 +299,7 @@ impl Pumping {
             }
         }
         let waiting = self.orders.len();
-        let (mut full, mut is_step_left) = (false, false);
+        let (mut full, mut is_step_left, mut is_return_left) = (false, false, false);
         for _ in 0..waiting {
             let Some(order) = self.orders.pop_front() else { break };
             // C10: a lease passes those for which there is no room, as that may come only under the lease: it takes workers that act to flush routes.
@@ -308,6 +308,9 @@ impl Pumping {
                 Order::Control(
                     Control::Lease { .. } | Control::Budget { .. } | Control::Shed { .. } | Control::Stop,
                 ) => (false, None),
+                // A route commit may be waiting behind the messages that these take out of the device.
+                Order::Control(Control::SkipIngress { .. }) => (false, None),
+                Order::Control(Control::ReturnRings { .. }) => (is_return_left, None),
                 // A halted device gets nothing else, which could wait for its workers in front of the order to proceed.
                 Order::Control(Control::Shadow { step, .. }) if self.is_halted && step.is_for_halted() => {
                     (is_step_left, Some(step))
@@ -326,6 +329,7 @@ impl Pumping {
                 }
                 (None, _) => {}
             }
+            is_return_left |= matches!(left, Some(Order::Control(Control::ReturnRings { .. })));
             full |= left.is_some();
             self.orders.extend(left);
         }

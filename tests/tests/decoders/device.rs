@@ -49,6 +49,8 @@ fn control_words() {
         Control::Stop,
         Control::Budget { messages: 6, timers: 7, pause_timers: true },
         Control::Shed { set: SetId(1) },
+        Control::SkipIngress { worker, until: 12 },
+        Control::ReturnRings { is_on: true },
         Control::Configure { set: SetId(1), expire_after_ms: 8, is_recovering: true },
         Control::ActorMemory { bytes: 9 },
         Control::Probe { set: SetId(1), key: Some(2), is_on: true },

@@ -71,6 +71,7 @@ impl Worker {
             Control::RouteCommit { version } => self.adopt_routes(version),
             // The host's port writes these into the shared page, where a worker sees a lease in the midst of a batch.
             Control::Lease { .. } | Control::Budget { .. } | Control::ActorMemory { .. } => {}
+            Control::SkipIngress { .. } | Control::ReturnRings { .. } => {}
             Control::Configure { set, expire_after_ms, is_recovering } => {
                 self.core.configure(set, expire_after_ms, is_recovering);
             }

@@ -59,6 +59,7 @@ mod control;
 mod execute;
 mod expiry;
 mod fold;
+mod hand_back;
 mod operation;
 mod quota;
 mod round;
@@ -83,6 +84,7 @@ use self::combine::CombineBuffer;
 use self::expiry::Expiry;
 use self::fold::Folds;
 pub(crate) use self::fold::combiners_of;
+use self::hand_back::{HandBack, HandBackOrders};
 use self::quota::Account;
 pub(crate) use self::quota::{Charge, Quota};
 pub(crate) use self::runs::{Intake, Packer, run_marker};
@@ -134,6 +136,7 @@ pub(crate) struct WorkerPage {
     pub(crate) sets: SetCounts,
     pub(crate) key_samples: KeySamples,
     pub(crate) times: Times,
+    pub(crate) hand_back: HandBackOrders,
     spans: SpanTray,
     /// Its parts of shadows, by ticket, until the port has seen its answer.
     copied: Mutex<BTreeMap<u64, Copied>>,
@@ -223,6 +226,7 @@ pub(crate) struct Worker {
     crowded_ns: u64,
     routes: RouteState,
     budget: Budget,
+    hand_back: HandBack,
 }
 
 /// Which route tables this worker knows to be flushed.
@@ -459,6 +463,7 @@ impl Worker {
             stalled_ns: 0,
             crowded_ns: 0,
             budget: Budget::new(config.spill_slots, config.timers_max),
+            hand_back: HandBack::default(),
             routes: RouteState { adopted: 0, received: vec![0; config.workers as usize], flushed: 0 },
         }
     }

@@ -74,6 +74,7 @@ impl Worker {
 
         let moved = self.core.out.drain();
         self.draw_budget();
+        let skipped = self.follow_hand_back_orders();
         let fired = self.core.fire_timers(self.timer_quota());
         let searched = self.core.expire();
         self.note_stall(moved, since_last_ns);
@@ -81,7 +82,7 @@ impl Worker {
         let taken = self.take_batches(now_ns);
         self.note_markers();
 
-        let did = controls || moved || fired || searched || taken > 0 || self.is_unpublished();
+        let did = controls || moved || skipped || fired || searched || taken > 0 || self.is_unpublished();
         if did && !self.publish(taken, now_ns) {
             return Round::Idle { until_ns: u64::MAX };
         }
@@ -108,7 +109,7 @@ impl Worker {
 
     /// Timers that may fire now. They are new work like clients' messages, but cannot be refused, so after a while they get more room.
     fn timer_quota(&self) -> u64 {
-        if self.budget.pause_timers || self.core.timers.len() == 0 {
+        if self.budget.pause_timers || self.hand_back.returns_rings || self.core.timers.len() == 0 {
             return 0;
         }
         let (out, base) = (&self.core.out, self.budget.spill_base);
@@ -171,7 +172,9 @@ impl Worker {
             }
             let copies = if is_ingress && !crowded { self.quota(From::Clients).clamp(1, most) } else { most };
             (self.core.source, self.core.copies_left) = (at, copies);
-            taken += if !is_ingress {
+            taken += if self.is_handing_back(is_ingress) {
+                self.hand_back(at, count)
+            } else if !is_ingress {
                 self.core.run_ring(&mut self.inputs[at], count)
             } else if crowded {
                 self.core.run_ingress_of_actors(&mut self.inputs[at], count)

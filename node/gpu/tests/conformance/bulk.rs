@@ -19,6 +19,7 @@ use ringfleet_env::Clock;
 use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device, SteppedDevice};
 
 use super::actors::{Mark, Tally};
+use super::hand_back::{return_and_repeat, skip_and_repeat};
 use super::rig::{Rig, Set};
 use super::{EIGHT, messages, verdicts};
 use crate::{emulated, every_device};
@@ -94,6 +95,28 @@ fn bulk_messages_keep_their_order_and_contents_on_every_path() {
         assert_eq!(rig.digests(set), expected);
         let total = rig.device.total();
         assert_eq!((total.dead_total(), total.bulk_in), (0, 3 * 13 + 4 + 3));
+    }
+}
+
+#[test]
+fn unread_bulk_messages_go_back_whole() {
+    for mut rig in rigs() {
+        let (set, mut digests) = (rig.deploy("parcel", EIGHT, 2, 8), [0; 2]);
+        for used in [300, FULL] {
+            let told = load(used, used);
+            let slots = told.with_payload(|bytes| slots_of(set, 6, bytes)).repeat(2);
+            for ahead in [0, 3, slots.len() / 2 + 9, slots.len()] {
+                assert!(skip_and_repeat(&mut rig, &slots, ahead) >= slots.len() - ahead);
+                digests[0] = folded(folded(digests[0], &told), &told);
+            }
+            let ships = [(0, 1), (2, 4), (5, 3)].map(|(from, to)| set.tell(from, &Ship { to, left: 3, used })).concat();
+            assert_eq!(return_and_repeat(&mut rig, set, &ships, true) as u64, 3 * (sent(used) + 1));
+            return_and_repeat(&mut rig, set, &ships, false);
+            digests[1] = shipped(digests[1], [3, 2, 1, 3, 2, 1], used);
+        }
+        let found = rig.digests(set);
+        assert_eq!([6, 1, 4, 3].map(|key| found[&key]), [0, 1, 1, 1].map(|at| digests[at]));
+        assert_eq!(rig.device.total().dead_total(), 0);
     }
 }
 
@@ -261,6 +284,7 @@ fn full_emulator_bulk_messages_conform_on_one_and_two_gpus() {
     let tests = [
         "bulk_messages_keep_their_order_and_contents_on_every_path",
         "a_clients_bulk_message_is_handled_answered_and_rejected_as_a_whole",
+        "unread_bulk_messages_go_back_whole",
         "a_shadow_has_each_bulk_message_whole_or_handled",
         "shedding_drops_whole_bulk_messages",
     ];

@@ -7,6 +7,7 @@ mod bulk;
 mod combine;
 mod fleet;
 mod growth;
+mod hand_back;
 mod hot;
 mod profile;
 mod readers;
