@@ -21,12 +21,15 @@
 
 mod durability;
 mod migration;
+mod unread;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Incarnation, LostReason, ShardId};
+use ringfleet_runs::Queue;
 
+pub(crate) use self::unread::Unread;
 use crate::limits::{FILTERS_MAX, SOURCES_MAX, TOMBSTONES_MAX};
 use crate::map::IdMap;
 use crate::now::NS_PER_MS;
@@ -148,6 +151,8 @@ pub struct Inbound {
     filters: Vec<Filter>,
     filters_free: Vec<u32>,
     by_channel: IdMap<u64, u32>,
+    /// By shard and slot of the filter: its last accepted messages, while they are in no worker's queue.
+    unread: BTreeMap<(ShardId, u32), Queue>,
     tombstones: IdMap<u32, u32>,
     tombstone_order: VecDeque<u32>,
     session_floor: u32,
@@ -190,6 +195,7 @@ impl Inbound {
             filters: Vec::new(),
             filters_free: Vec::new(),
             by_channel: IdMap::default(),
+            unread: BTreeMap::new(),
             tombstones: IdMap::default(),
             tombstone_order: VecDeque::new(),
             session_floor: 0,
@@ -393,6 +399,7 @@ impl Inbound {
         filter.version = filter.version.wrapping_add(1);
         let (source, shard) = (filter.source, filter.shard);
         self.by_channel.remove(&channel_key(source, shard));
+        self.unread.remove(&(shard, slot));
         let sender = &mut self.sources[source as usize];
         sender.filters.retain(|&of_source| of_source != slot);
         sender.dirty.retain(|&due| due != slot);
@@ -495,6 +502,7 @@ impl Inbound {
         if let Some(slot) = known {
             // The version rises: what is still under way of the old generation does not count for the new one.
             let old = self.filters[slot as usize];
+            self.unread.remove(&(shard, slot));
             self.filters[slot as usize] = Filter { version: old.version.wrapping_add(1), dirty: old.dirty, ..fresh };
             return slot;
         }

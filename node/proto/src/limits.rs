@@ -64,6 +64,10 @@ pub(crate) const TRANSFER_CHUNK_BYTES: usize = 208 << 10;
 pub(crate) const TRANSFER_WINDOW_BYTES: usize = 2 << 20;
 /// How long the source of a migration waits without progress before it asks for an abort.
 pub(crate) const MIGRATION_STALL_MS: u64 = 10_000;
+/// How long a move, a checkpoint or a deletion waits for messages in a worker's ingress. Then the node takes that ingress back.
+pub(crate) const INGRESS_PATIENCE_MS: u64 = 250;
+/// How long they wait for a flush of a device's rings. Then the device returns what is in them.
+pub(crate) const RINGS_PATIENCE_MS: u64 = 1_000;
 /// Interval between attempts to restore a shard that this node owns and its device refused.
 pub(crate) const MIGRATION_RETRY_MS: u64 = 100;
 

@@ -157,6 +157,7 @@ fn transfers_of_migrating_shards() {
     let trailer = Trailer {
         producers: vec![ringfleet_proto::producer::Entry { positions: [(1, 2)].into(), ..Default::default() }],
         filters,
+        unread: vec![vec![envelope(2)]],
         messages: vec![envelope(1)],
         actors: 3,
         timers: 0,

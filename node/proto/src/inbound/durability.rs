@@ -22,12 +22,13 @@ pub(crate) struct LocalChannel {
 }
 
 impl Inbound {
-    /// The filters of these sets' shards, whose workers are done with everything that was accepted.
+    /// The filters of these sets' shards, whose workers are done with everything that was accepted and not set aside.
     pub(crate) fn accepted_filters(&self, sets: &[u16]) -> BTreeMap<ShardId, Vec<FilterState>> {
         let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for filter in self.filters.iter().filter(|filter| filter.live && sets.contains(&filter.shard.set.0)) {
+        for (slot, filter) in (0..).zip(&self.filters).filter(|(_, it)| it.live && sets.contains(&it.shard.set.0)) {
             let source = self.sources[filter.source as usize].source;
-            let state = FilterState { source, generation: filter.generation, handled: filter.accepted };
+            let handled = filter.accepted - self.unread_at(slot).map_or(0, |unread| unread.len() as u64);
+            let state = FilterState { source, generation: filter.generation, handled };
             by_shard.entry(filter.shard).or_default().push(state);
         }
         by_shard

@@ -15,6 +15,7 @@
 //!   client: backpressure on the set      Busy                               (admission)
 //!   client: gate of the shard closed     Busy                               (a device refused before)
 //!   worker's queue at its bound          Busy
+//!   others must be queued ahead of it    Busy                               (backlog)
 //!   otherwise                            the filter decides
 //! ```
 
@@ -130,6 +131,9 @@ impl NodeProto {
         let most = queue.pending_max(now.mono_ns, self.config.pending_worker_max);
         let full = queue.pending() >= self.flow.pending_max(shard.set, most);
         if full || client && (self.flow.refuses(shard.set) || resident.gate_until.is_some()) {
+            return answer_busy(&mut self.inbound, source, &run.header);
+        }
+        if self.is_held_back(of, source, &resident) {
             return answer_busy(&mut self.inbound, source, &run.header);
         }
         let (filter, skip) = match self.inbound.admit(source, &run.header) {
@@ -357,14 +361,19 @@ impl NodeProto {
 
     /// A run that no worker has seen goes back to its sender with an answer made of (shard, generation, attempt, at).
     pub(super) fn withdrawn(&mut self, run: &QueuedRun, answer: impl Fn(ShardId, u32, u32, u64) -> Answer) {
-        self.inbound.withdraw(run.source, u64::from(run.count));
-        self.durable.journal_withdrawn(run, &self.residence);
-        self.took_back(run, u64::from(run.count));
         if self.inbound.take_back(run.filter, run.first_seq)
             && let Some((shard, generation, attempt, at)) = self.inbound.position(run.filter)
         {
             self.inbound.refuse_by(run.filter, answer(shard, generation, attempt, at));
         }
+        self.unqueued(run);
+    }
+
+    /// Books out a run that no worker has seen, and that has left its queue.
+    pub(super) fn unqueued(&mut self, run: &QueuedRun) {
+        self.inbound.withdraw(run.source, u64::from(run.count));
+        self.durable.journal_withdrawn(run, &self.residence);
+        self.took_back(run, u64::from(run.count));
         self.booked_out(run);
     }
 

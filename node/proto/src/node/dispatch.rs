@@ -315,6 +315,9 @@ impl NodeProto {
         for (&set, slots) in self.durable.congested() {
             *congested.to_mut().entry(set).or_default() += slots;
         }
+        for (&set, slots) in self.backlog.returned_by_set() {
+            *congested.to_mut().entry(set).or_default() += slots;
+        }
         self.held_back.iter().for_each(|set| *congested.to_mut().entry(*set).or_default() += 1);
         let congested = &*congested;
         let mut cx = flow::Context { now: *now, residence, links, congested, outbound, ledger, dead_letters, effects };

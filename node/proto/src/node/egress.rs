@@ -1,5 +1,6 @@
 //! Routing of the devices' output: messages to other shards, replies and publishes to clients, and refusals (C3, C4, C7).
 
+use ringfleet_abi::answer::STAMP_RETURNED;
 use ringfleet_abi::{DeadReason, DeviceIndex, Envelope, Flags, LostReason, SetId, ShardId, Verdict, VerdictBody};
 use ringfleet_runs::{Bundle, Column, Destination, Run};
 
@@ -24,6 +25,7 @@ impl NodeProto {
     pub(super) fn egress_bundle(&mut self, device: DeviceIndex, bundle: Bundle) {
         self.buffers.watch(&bundle);
         let is_usual = self.residence.has_all_members() && self.residence.partial_mut(device).is_empty();
+        let is_usual = is_usual && !self.residence.is_returning(device);
         for (destination, run) in bundle.runs {
             let count = run.len() as u64;
             match if is_usual { self.egress_run(device, destination, run) } else { Some(run) } {
@@ -69,12 +71,12 @@ impl NodeProto {
     /// Splits a batch into messages. A batch may end inside one.
     pub(super) fn egress_batch(&mut self, device: DeviceIndex, mut slots: &[Envelope]) {
         let mut partial = std::mem::take(self.residence.partial_mut(device));
-        let has_all_members = self.residence.has_all_members();
+        let is_usual = self.residence.has_all_members() && !self.residence.is_returning(device);
         while let [first, rest @ ..] = slots {
             if partial.is_empty() && first.following_slots() == 0 && !first.is_continuation() {
                 let taken = match SetId(first.to_set) {
                     SetId::CLIENT => self.egress_replies(device, slots),
-                    _ if has_all_members => self.egress_to_set(device, slots),
+                    _ if is_usual => self.egress_to_set(device, slots),
                     _ => 0,
                 };
                 if taken > 0 {
@@ -166,6 +168,9 @@ impl NodeProto {
         self.count_egress(device, message);
         if envelope.to_set == SetId::CLIENT.0 {
             return self.egress_to_client(message);
+        }
+        if envelope.hlc & STAMP_RETURNED != 0 && self.residence.is_returning(device) {
+            return self.take_returned(device, message);
         }
         let set = SetId(envelope.to_set);
         let Some(entry) = self.residence.set(set) else {
@@ -275,6 +280,7 @@ impl NodeProto {
             queue.note_rejected(body.position);
         }
         match verdict {
+            Verdict::Busy if envelope.from_set == SetId::NONE.0 => self.skipped(device, body),
             Verdict::Busy => self.refused(device, body),
             Verdict::ShardFull => self.shard_full(device, envelope, body),
             _ => {

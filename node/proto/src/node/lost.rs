@@ -126,6 +126,7 @@ impl NodeProto {
         let workers = self.residence.mark_lost(member);
         self.flow.reset_workers(device, workers);
         self.give_up_pending(member, LostReason::ShardRestarted);
+        self.lose_returned_with(member);
         self.topics.note_loss();
         self.durable.lose_shadows_on(device);
         // A migration keeps the filters of its shard, which may yet resume on another device.

@@ -38,6 +38,7 @@
 //! retried: a reply whose client does not connect soon (`parked`) is a dead letter, and its ask ends as Unknown at its deadline (C4).
 
 mod acks;
+mod backlog;
 mod borders;
 mod buffers;
 mod dead_letters;
@@ -69,6 +70,7 @@ use ringfleet_abi::{DeadReason, DeviceIndex, Envelope, Incarnation, LostReason, 
 use ringfleet_runs::{Bundle, Queue};
 
 use self::acks::Acks;
+use self::backlog::Backlog;
 #[doc(hidden)]
 pub use self::borders::Trespass;
 #[doc(hidden)]
@@ -212,6 +214,7 @@ pub struct NodeProto {
     parked: Parked,
     flow: Flow,
     buffers: Buffers,
+    backlog: Backlog,
 
     // Protocols that borrow a context (`dispatch`).
     migrations: Migrations,
@@ -252,6 +255,7 @@ impl NodeProto {
             longest_messages: Vec::new(),
             flow: Flow::new(&config),
             buffers: Buffers::default(),
+            backlog: Backlog::default(),
             migrations: Migrations::default(),
             durable: Durable::default(),
             topics: Topics::default(),
@@ -289,6 +293,7 @@ impl NodeProto {
         self.producers.handle_view(view, self.config.incarnation.0);
         self.see_groups(now, view);
         self.migrations.handle_view(now, view, self.config.incarnation.0, &mut self.ledger);
+        self.backlog.handle_view(now, view);
         self.place(view);
         self.report_left();
         self.meet_members(now, view);
@@ -384,6 +389,7 @@ impl NodeProto {
         queue.set_done(now.mono_ns, done_total);
         queue.timer.finished(now.mono_ns, done_total);
         self.finish_done(device, worker);
+        self.finish_skip(device, worker);
         if has_moved {
             self.residence.awaited_moved(device, worker, now, &self.outbound, &mut self.effects);
         }
@@ -534,7 +540,9 @@ impl NodeProto {
     #[must_use]
     pub fn can_read_data(&self, now: Now, link: LinkId) -> bool {
         let idle = self.links.get(link).is_none_or(|link| !link.is_holding());
-        idle && !self.is_fenced(now) && self.residence.has_room(now.mono_ns, self.config.pending_worker_max)
+        let is_awaited = || self.links.get(link).is_some_and(|link| self.backlog.awaits(now, link.peer.source()));
+        let has_room = || self.residence.has_room(now.mono_ns, self.config.pending_worker_max);
+        idle && !self.is_fenced(now) && (has_room() || is_awaited())
     }
 
     // ---- time and effects ----
@@ -577,6 +585,7 @@ impl NodeProto {
                 self.dictionaries.due_ns(),
                 self.migrations.due_ns(),
                 self.durable.due_ns(),
+                self.backlog.due_ns(),
             ]
         });
         always.into_iter().chain(under_lease.into_iter().flatten()).flatten().min()
@@ -611,7 +620,7 @@ impl NodeProto {
             if self.advance_topics() || self.with_scans(Scans::advance) || self.advance_sweeps() {
                 continue;
             }
-            if !self.advance_migrations() && !self.advance_groups() {
+            if !self.advance_migrations() && !self.advance_groups() && !self.advance_backlog() {
                 return None;
             }
         }
@@ -675,7 +684,7 @@ impl NodeProto {
         }
         ledger.node_out += out.handled;
         ledger.outbound_now = out.queued_now + self.migrations.in_custody() + self.durable.in_custody();
-        ledger.outbound_now += self.parked.len();
+        ledger.outbound_now += self.parked.len() + self.backlog.returned();
         ledger.channels_lost = out.channels_lost;
         ledger.busy_answers = inbound.busy_answers;
         ledger.moved_answers = inbound.moved_answers;
@@ -704,6 +713,7 @@ impl NodeProto {
         self.lease.revoke();
         let lost: u64 = (0..self.residence.member_count()).map(|member| self.give_up_pending(member, reason)).sum();
         let held = self.parked.abandon() + self.migrations.abandon(&mut self.ledger) + self.durable.abandon();
+        let held = held + self.backlog.lose_returned(|_, _| true);
         self.ledger.lost[reason as usize] += held;
         lost + held + self.outbound.abandon(reason)
     }

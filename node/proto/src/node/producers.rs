@@ -130,6 +130,11 @@ impl Producers {
         accepted.marks.extend(&marks[skip as usize..]);
     }
 
+    /// Whether a channel's accepted messages are a producer's records.
+    pub fn has_records(&self, shard: ShardId, filter: FilterId) -> bool {
+        self.shards.get(&shard).is_some_and(|kept| kept.accepted.iter().any(|it| it.filter == filter))
+    }
+
     /// Raises the positions by the first `executed` envelopes of a finished run. Returns the change, if the run is a producer's.
     fn apply(&mut self, shard: ShardId, run: &QueuedRun, executed: u64) -> Option<Entry> {
         let kept = self.shards.get_mut(&shard)?;

@@ -61,8 +61,11 @@ impl NodeProto {
                 self.residence.assign_failed(device, shard, epoch, &mut self.inbound, &mut self.effects)
             }
             Status::RouteFlushed { version } => {
-                self.residence.flushed(device, version, self.now, &self.outbound, &mut self.effects);
-                self.report_left();
+                if self.residence.return_flushed(device, version, &mut self.effects) {
+                    self.requeue_returned(device);
+                    self.residence.flushed(device, version, self.now, &self.outbound, &mut self.effects);
+                    self.report_left();
+                }
             }
             Status::Released { shard, epoch } => self.released(device, shard, epoch),
             // No migration waits for these any more.

@@ -7,11 +7,14 @@
 //! A worker finishes its ingress in order, so its single counter is a cumulative acknowledgement for all channels. A run is a stretch of
 //! one channel. A message that the agent dead-letters is queued as a run without positions, so it is not acknowledged before earlier ones.
 
+mod skip;
+
 use std::collections::{BTreeSet, VecDeque};
 
 use ringfleet_abi::{DeadReason, Envelope};
 use ringfleet_runs::{Part, Queue, Run};
 
+pub(super) use self::skip::Watch;
 use crate::inbound::FilterId;
 use crate::limits::{PENDING_PERIOD_NS, PENDING_STRETCH_MAX};
 use crate::telemetry::QueueTimer;
@@ -46,7 +49,7 @@ pub(super) struct QueuedRun {
 }
 
 impl QueuedRun {
-    fn positions(&self) -> u64 {
+    pub fn positions(&self) -> u64 {
         if matches!(self.what, What::Dead(_) | What::Repeats) { 0 } else { u64::from(self.count) }
     }
 
@@ -103,7 +106,13 @@ pub(super) struct WorkerQueue {
     /// Messages that it is done with and has not refused.
     pub messages_done: u64,
     pub timer: QueueTimer,
+    /// Set while a move, a checkpoint or a deletion may be waiting for this worker.
+    pub watch: Option<Watch>,
     capacity: u64,
+    /// A copy of what the device has been given and is not done with, so that it may skip that.
+    given: Queue,
+    /// The device was told to skip up to this position. It gets nothing more until it is there.
+    skip_until: Option<u64>,
     pending: Queue,
     runs: VecDeque<QueuedRun>,
     pushed_total: u64,
@@ -121,7 +130,10 @@ impl WorkerQueue {
             shards: 0,
             messages_done: 0,
             timer: QueueTimer::default(),
+            watch: None,
             capacity: u64::from(capacity),
+            given: Queue::default(),
+            skip_until: None,
             pending: Queue::default(),
             runs: VecDeque::new(),
             pushed_total: 0,
@@ -149,6 +161,7 @@ impl WorkerQueue {
 
     /// Copies the runs that wait here out of their frames.
     pub fn release_buffers(&mut self) {
+        self.given.detach();
         self.pending.detach();
     }
 
@@ -192,6 +205,10 @@ impl WorkerQueue {
         self.pending.push_run(run);
     }
 
+    pub fn push_part(&mut self, part: Part<'_>) {
+        self.pending.push_part(part);
+    }
+
     #[inline]
     pub fn extend(&mut self, envelopes: impl Iterator<Item = Envelope>) {
         self.pending.extend(envelopes);
@@ -215,6 +232,7 @@ impl WorkerQueue {
             && last.what == what
             && what != What::Marker
             && last.filter == filter
+            && last.end() == run.start
             && last.first_seq + u64::from(last.count) == first_seq
             && last.count < u32::MAX / 2
         {
@@ -242,6 +260,9 @@ impl WorkerQueue {
     /// Hands out up to `room` envelopes for the device, no more than its ring takes. It ends between two messages: beyond `room` if the ring
     /// has space for that.
     pub fn take(&mut self, into: &mut Queue, room: usize) -> usize {
+        if self.skip_until.is_some() {
+            return 0;
+        }
         let free = self.capacity.saturating_sub(self.pushed_total - self.done_total) as usize;
         let mut count = free.min(room).min(self.pending.len());
         if let Some(last) = count.checked_sub(1) {
@@ -250,6 +271,7 @@ impl WorkerQueue {
                 count = (0..last).rfind(|&at| self.pending.following_slots(at) == 0).map_or(0, |at| at + 1);
             }
         }
+        self.pending.parts(0..count).for_each(|part| self.given.push_part(part));
         self.pending.move_front(count, into);
         self.pushed_total += count as u64;
         count
@@ -263,7 +285,10 @@ impl WorkerQueue {
             self.done_total,
             self.pushed_total
         );
-        self.pace.add(now_ns, done_total - self.done_total);
+        // What was skipped is pending again.
+        let finished = self.given.len().min((done_total - self.done_total) as usize);
+        self.given.drop_front(finished);
+        self.pace.add(now_ns, finished as u64);
         self.done_total = done_total;
     }
 
@@ -315,7 +340,7 @@ impl WorkerQueue {
 
     /// Takes out everything: no worker will be done with it any more.
     pub fn give_up(&mut self) -> VecDeque<QueuedRun> {
-        self.pending = Queue::default();
+        (self.given, self.pending) = Default::default();
         self.timer.truncate(self.done_total);
         std::mem::take(&mut self.runs)
     }

@@ -66,6 +66,8 @@ pub(super) struct Channel {
     /// Sequence of the first kept message; everything before is handled.
     pub base: u64,
     pub unacked: Queue,
+    /// Slots that were ever put ahead of waiting ones, whose sequences rose by as many.
+    pub inserted: u64,
     /// Highest sequence sent in this attempt, or base - 1.
     pub sent_through: u64,
     /// Highest sequence that the peer has said to have accepted, or base - 1.
@@ -101,6 +103,7 @@ impl Channel {
             attempt: 1,
             base: 1,
             unacked: Queue::default(),
+            inserted: 0,
             sent_through: 0,
             accepted_through: 0,
             maybe_through: 0,

@@ -10,7 +10,20 @@ use super::channel::Channel;
 pub(crate) struct Mark {
     pub(super) shard: ShardId,
     pub(super) generation: u32,
-    pub(super) seq: u64,
+    seq: u64,
+    /// That of the channel when the mark was made.
+    inserted: u64,
+}
+
+impl Channel {
+    pub(super) fn mark(&self, seq: u64) -> Mark {
+        Mark { shard: self.shard, generation: self.generation, seq, inserted: self.inserted }
+    }
+
+    /// The highest sequence that the marked message may have now.
+    pub(super) fn seq_of(&self, mark: &Mark) -> u64 {
+        mark.seq + self.inserted.saturating_sub(mark.inserted)
+    }
 }
 
 impl Mark {
@@ -36,7 +49,7 @@ impl Outbound {
             }
             for sender in seen.drain(..) {
                 let seq = last[sender].take().unwrap_or_default();
-                found(sender, Mark { shard: channel.shard, generation: channel.generation, seq });
+                found(sender, channel.mark(seq));
             }
         }
     }
@@ -45,7 +58,7 @@ impl Outbound {
     #[must_use]
     pub(crate) fn last_of(&self, shard: ShardId) -> Option<Mark> {
         let channel = self.waiting_channel(shard)?;
-        Some(Mark { shard, generation: channel.generation, seq: channel.end() })
+        Some(channel.mark(channel.end()))
     }
 
     /// Since when a channel has waited for something of it to be handled, in monotonic ns; `None` if it waits for nothing.
@@ -75,7 +88,7 @@ impl Outbound {
         let Some(slot) = self.slot_of(mark) else { return false };
         let channel = &self.channels[slot as usize];
         // Shedding or a recall may have left the channel shorter than the mark.
-        channel.generation == mark.generation && channel.base <= mark.seq.min(channel.end())
+        channel.generation == mark.generation && channel.base <= channel.seq_of(mark).min(channel.end())
     }
 
     /// Whether somebody runs the shard for which the marked message is.

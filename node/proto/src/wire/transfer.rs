@@ -4,12 +4,14 @@
 //!   Chunk     kind, 1 if more pieces follow, 0 | migration | offset | total | bytes
 //!   Received  kind, 0, 0 | migration | bytes received so far
 //!
-//!   the chunks in order:  pieces of the image, if any | its last piece | producers | key texts | filters | messages | four counts | XXH64 of all that follows the image
+//!   the chunks in order:  pieces of the image, if any | its last piece | unread | producers | key texts | filters | messages | four counts | XXH64 of all that follows the image
+//!   unread:               their slots | for each filter, how many of them are its channel's (4)
 //!   producers:            their entries | their length (8)
 //!   key texts:            their list | its length (8) | how much of it is logged (8)
 //! ```
 //! The image has its own checksum, which the target's device verifies. Key texts are there only if the count of filters has its top bit
 //! set, and producers only if that of messages has. A node before version 5 refuses both as corrupt. Such a node gets an image in one piece.
+//! Unread messages are there only if the count of filters has its second bit from the top set, which needs version 6.
 
 use bytemuck::{cast_slice, pod_read_unaligned};
 use ringfleet_abi::Envelope;
@@ -25,6 +27,8 @@ use crate::producer::Entry;
 pub const TRANSFER_SINCE: u16 = 3;
 /// The first version in which images come in pieces, and links between nodes have a bulk lane.
 pub const PIECES_SINCE: u16 = 5;
+/// The first version in which a trailer has unread messages.
+pub const UNREAD_SINCE: u16 = 6;
 
 const KIND_CHUNK: u16 = 16;
 const KIND_RECEIVED: u16 = 17;
@@ -33,6 +37,7 @@ const RECEIVED_BYTES: usize = 24;
 const FILTER_BYTES: usize = 24;
 const FOOTER_BYTES: usize = 24;
 const HAS_KEY_TEXTS: u32 = 1 << 31;
+const HAS_UNREAD: u32 = 1 << 30;
 const HAS_PRODUCERS: u32 = 1 << 31;
 
 /// A frame of a shard's transfer.
@@ -121,6 +126,8 @@ pub struct FilterState {
 pub struct Trailer {
     /// Duplicate filters of the channels to the shard.
     pub filters: Vec<FilterState>,
+    /// For each of them, the messages of its client that were accepted behind the handled ones. Empty if there are none at all.
+    pub unread: Vec<Vec<Envelope>>,
     /// Messages that its actors sent and no receiver accepted, in order per receiver.
     pub messages: Vec<Envelope>,
     /// Actors in all pieces of the image.
@@ -141,9 +148,16 @@ impl Trailer {
     pub fn encode(&self) -> Vec<u8> {
         let (mut bytes, mut filters, mut messages) =
             (Vec::new(), self.filters.len() as u32, self.messages.len() as u32);
+        if !self.unread.is_empty() {
+            assert!(self.unread.len() == self.filters.len(), "C8: unread messages are listed by filter");
+            self.unread.iter().for_each(|slots| bytes.extend_from_slice(cast_slice(slots)));
+            bytes.extend(self.unread.iter().flat_map(|slots| (slots.len() as u32).to_le_bytes()));
+            filters |= HAS_UNREAD;
+        }
         if !self.producers.is_empty() {
+            let start = bytes.len();
             self.producers.iter().for_each(|entry| entry.encode(&mut bytes));
-            bytes.extend((bytes.len() as u64).to_le_bytes());
+            bytes.extend(((bytes.len() - start) as u64).to_le_bytes());
             messages |= HAS_PRODUCERS;
         }
         if !self.key_texts.is_empty() {
@@ -173,7 +187,8 @@ impl Trailer {
         let footer_at = transfer.len().checked_sub(FOOTER_BYTES).ok_or(short)?;
         let [filters, messages, actors, timers] = [0, 4, 8, 12].map(|at| u32_at(transfer, footer_at + at));
         let messages_at = footer_at.checked_sub((messages & !HAS_PRODUCERS) as usize * ENVELOPE_BYTES).ok_or(short)?;
-        let filters_at = messages_at.checked_sub((filters & !HAS_KEY_TEXTS) as usize * FILTER_BYTES).ok_or(short)?;
+        let filter_count = (filters & !(HAS_KEY_TEXTS | HAS_UNREAD)) as usize;
+        let filters_at = messages_at.checked_sub(filter_count * FILTER_BYTES).ok_or(short)?;
         let (mut texts, mut logged_bytes) = (filters_at..filters_at, 0);
         if filters & HAS_KEY_TEXTS != 0 {
             let end = filters_at.checked_sub(16).ok_or(short)?;
@@ -185,8 +200,12 @@ impl Trailer {
             let end = texts.start.checked_sub(8).ok_or(short)?;
             entries = end.checked_sub(u64_at(transfer, end) as usize).ok_or(short)?..end;
         }
-        let checksum_at = transfer.len() - 8;
-        if XxHash64::oneshot(0, &transfer[entries.start..checksum_at]) != u64_at(transfer, checksum_at) {
+        let lengths_bytes = if filters & HAS_UNREAD != 0 { filter_count * 4 } else { 0 };
+        let lengths_at = entries.start.checked_sub(lengths_bytes).ok_or(short)?;
+        let lengths = transfer[lengths_at..entries.start].chunks(4).map(|bytes| u32_at(bytes, 0) as usize);
+        let start = lengths.clone().try_fold(lengths_at, |at, slots| at.checked_sub(slots * ENVELOPE_BYTES));
+        let (start, checksum_at) = (start.ok_or(short)?, transfer.len() - 8);
+        if XxHash64::oneshot(0, &transfer[start..checksum_at]) != u64_at(transfer, checksum_at) {
             return Err(bad("checksum"));
         }
         let key_texts = transfer[texts].to_vec();
@@ -202,7 +221,9 @@ impl Trailer {
         let filters = transfer[filters_at..messages_at].chunks(FILTER_BYTES).map(filter).collect::<Result<_, _>>()?;
         let messages = transfer[messages_at..footer_at].chunks(ENVELOPE_BYTES).map(pod_read_unaligned).collect();
         let producers = Entry::decode_all(&transfer[entries.clone()]).ok_or(bad("producers"))?;
-        Ok((Self { filters, messages, actors, timers, key_texts, logged_bytes, producers }, entries.start))
+        let mut slots = transfer[start..lengths_at].chunks(ENVELOPE_BYTES).map(pod_read_unaligned);
+        let unread = lengths.map(|count| slots.by_ref().take(count).collect()).collect();
+        Ok((Self { filters, unread, messages, actors, timers, key_texts, logged_bytes, producers }, start))
     }
 }
 
@@ -217,6 +238,7 @@ mod tests {
         let filter = |source| FilterState { source, generation: 3, handled: 77 };
         let trailer = Trailer {
             filters: vec![filter(Source::Node(Incarnation(9))), filter(Source::Client(SessionId(4)))],
+            unread: vec![Vec::new(), vec![Envelope { to_key: 6, ..Envelope::default() }; 2]],
             messages: vec![Envelope { to_key: 5, ..Envelope::default() }],
             actors: 10,
             timers: 2,
@@ -224,7 +246,8 @@ mod tests {
             logged_bytes: 6,
             producers: vec![crate::producer::tests::entry("p", 4, 4, &[(0, 9)])],
         };
-        let plain = Trailer { key_texts: Vec::new(), logged_bytes: 0, producers: Vec::new(), ..trailer.clone() };
+        let (unread, key_texts, producers) = Default::default();
+        let plain = Trailer { unread, key_texts, logged_bytes: 0, producers, ..trailer.clone() };
         assert_eq!(plain.encode().len(), 2 * FILTER_BYTES + ENVELOPE_BYTES + FOOTER_BYTES, "as in version 3");
         assert_eq!(Trailer::decode(&plain.encode()), Ok((plain, 0)));
         let whole = [b"image".as_slice(), &trailer.encode()].concat();

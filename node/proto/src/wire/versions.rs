@@ -13,6 +13,7 @@
 //! | 3 | between nodes: `Pressure`, and the frames that carry a migrating shard |
 //! | 4 | messages of several slots, broadcasts, operations, and the frames of subscriptions and exports |
 //! | 5 | packed `Deliver`, `Replies` and `Published` frames, the texts of keys, producers, bulk messages, `RowPart`, and migration in pieces on a bulk lane |
+//! | 6 | a migrating shard takes its clients' unread messages along |
 //!
 //! A process's range of versions is a runtime value, [`Versions`]. So an operator can pin a new build to an old version, and one run of the
 //! simulator can mix versions. Each connection negotiates once. All versions have the same sequence numbers, generations and attempts, and
@@ -27,7 +28,7 @@ use super::{Hello, WireError};
 /// The oldest version of the data protocol that this build speaks.
 pub const PROTOCOL_MIN: u16 = 1;
 /// The youngest version of the data protocol that this build speaks.
-pub const PROTOCOL_MAX: u16 = 5;
+pub const PROTOCOL_MAX: u16 = 6;
 
 /// The first version with `ShortAnswers` frames.
 pub(super) const SHORT_ANSWERS_SINCE: u16 = 2;

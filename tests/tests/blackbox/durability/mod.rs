@@ -1,5 +1,6 @@
 //! Durable sets with real processes (C5).
 
+mod backlog;
 mod bulk;
 mod commands;
 mod encryption;

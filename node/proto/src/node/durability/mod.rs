@@ -240,6 +240,20 @@ impl Durable {
         self.role(set).group.is_some_and(|at| self.groups[at].view.plan.is_some())
     }
 
+    /// The sets whose shards on this node are out of service for a checkpoint.
+    pub fn cutting_sets(&self) -> impl Iterator<Item = SetId> {
+        let groups = self.groups.iter().filter(|it| it.cut.is_some() || matches!(it.phase, Phase::Resuming(_)));
+        groups.flat_map(|group| &group.view.sets).map(|&set| SetId(set))
+    }
+
+    /// Whether a set takes clients' messages now. `None` while a cut, a recovery or the journal makes them wait.
+    pub fn serves_clients(&self, set: SetId) -> Option<bool> {
+        let SetRole { group: Some(at), is_journaled } = self.role(set) else { return Some(true) };
+        let group = &self.groups[at];
+        let is_closed = !group.view.open.contains(&set.0) && group.recovery.is_none();
+        (is_closed || group.admits_clients(set, is_journaled)).then_some(!is_closed)
+    }
+
     pub fn poll_job(&mut self) -> Option<Job> {
         self.jobs.pop_front()
     }

@@ -8,9 +8,12 @@ use ringfleet_abi::{Control, DeviceIndex, SetId, ShadowStep, ShardId};
 use super::{Context, Durable, Group, Phase};
 use crate::control::durability::GroupEvent;
 use crate::durable::ShadowCut;
+use crate::limits::INGRESS_PATIENCE_MS;
 use crate::now::NS_PER_MS;
 
-/// How long a cut waits for workers to finish what was accepted, and then for them to halt. After that it drains the devices instead.
+/// How long a cut waits for workers to finish what was accepted. The node sets the rest aside well before that (`backlog`).
+const SETTLE_MS: u64 = 6 * INGRESS_PATIENCE_MS;
+/// How long it then waits for them to halt. After either it drains the devices instead.
 const PATIENCE_MS: u64 = 250;
 
 /// A shadow that this node has asked its devices for, and not dropped.
@@ -66,13 +69,19 @@ impl Durable {
         self.uses_shadows = are_used;
     }
 
+    /// Whether devices stand still for a copy of their rings.
+    pub fn is_halting(&self) -> bool {
+        self.shadows.iter().any(Shadow::halts)
+    }
+
     /// Halts the group's devices once they have handled all that was accepted for it. A node has one halt at a time.
     pub(super) fn settle(&mut self, group: &Group, since_ns: u64, cx: &mut Context<'_>) -> Next {
         let is_settled = |&shard: &ShardId| {
             cx.residence.resident(shard).is_some_and(|(_, it)| it.outstanding == 0 && it.gate_until.is_none())
         };
-        if self.shadows.iter().any(Shadow::halts) || !group.shards.iter().all(is_settled) {
-            let is_late = self.has_passed(cx.now, since_ns + PATIENCE_MS * NS_PER_MS);
+        // Messages that a device is returning are neither in its rings nor in a channel.
+        if self.is_halting() || cx.residence.is_any_returning() || !group.shards.iter().all(is_settled) {
+            let is_late = self.has_passed(cx.now, since_ns + SETTLE_MS * NS_PER_MS);
             return if is_late { Next::Drain("workers did not finish their input in time") } else { Next::Wait };
         }
         self.last_ticket += 1;

@@ -7,7 +7,7 @@ use super::transfer::Upload;
 use super::{Context, Migration, ShardImage, Step};
 use crate::control::migration::{MigrationEvent, MigrationPhase};
 use crate::node::residence::{Resident, State};
-use crate::wire::transfer::PIECES_SINCE;
+use crate::wire::transfer::{PIECES_SINCE, UNREAD_SINCE};
 
 /// Smaller images are not reported: the report extends the coordinator's timeout, but delays those behind it.
 const REPORTED_BYTES_MIN: u64 = 16 << 20;
@@ -30,6 +30,7 @@ impl Migration {
             return None;
         }
         self.piece_bytes.take_if(|_| link.is_some_and(|link| cx.links.version_of(link) < PIECES_SINCE));
+        self.carries_unread = self.is_target || link.is_some_and(|link| cx.links.version_of(link) >= UNREAD_SINCE);
         self.times.paused = Some(cx.now.mono_ns);
         Some(Step::Pausing(cx.residence.pause(slot, resident, cx.effects)))
     }
@@ -44,6 +45,9 @@ impl Migration {
             resident.outstanding == 0 && resident.gate_until.is_none() && !cx.durable.awaits_journal(resident.shard);
         if self.failed || !is_drained {
             return None;
+        }
+        if !self.carries_unread {
+            cx.inbound.refuse_unread(resident.shard);
         }
         self.upload = (!self.is_target).then(Upload::default);
         self.submit_capture(resident, self.piece_bytes, cx);

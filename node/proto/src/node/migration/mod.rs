@@ -78,7 +78,7 @@ pub enum RestoreTimers {
 enum Step {
     /// The source still runs it.
     Serving,
-    /// It accepts nothing new. Waits for this route version and for accepted messages to be handled.
+    /// It accepts nothing new. Waits for this route version, and until accepted messages are handled or set aside (`backlog`).
     Pausing(u64),
     Capturing,
     /// Waits for this route version, after which everything it sent is handled or in our channels.
@@ -126,6 +126,8 @@ struct Migration {
     pieces_loaded: usize,
     /// The size of the pieces to capture; `None` for a target that takes only whole images.
     piece_bytes: Option<u32>,
+    /// Whether the target takes the clients' unread messages. If not, they go back to their clients.
+    carries_unread: bool,
     /// The last piece, with the count of all actors.
     image: Option<ShardImage>,
     /// Messages that the shard sent and that travel with it.
@@ -168,6 +170,7 @@ impl Migration {
             pieces: Vec::new(),
             pieces_loaded: 0,
             piece_bytes: None,
+            carries_unread: false,
             image: None,
             messages: VecDeque::new(),
             in_custody: is_source,
@@ -526,6 +529,12 @@ impl Migrations {
     /// Whether a migration, and not ordinary placement, controls the shard on this node.
     pub fn controls(&self, shard: ShardId) -> bool {
         self.all.iter().any(|migration| migration.controls(shard))
+    }
+
+    /// The shards that are to run here, and wait until other shards of their device have handled what they sent.
+    pub fn awaiting_receivers(&self) -> impl Iterator<Item = ShardId> {
+        let waits = |it: &&Migration| matches!(it.step, Step::Empty | Step::Loaded) && !it.marks.is_empty();
+        self.all.iter().filter(waits).map(Migration::shard)
     }
 
     /// Messages and timers that migrations hold on this node.

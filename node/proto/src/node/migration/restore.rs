@@ -179,14 +179,16 @@ impl Migration {
     }
 
     /// Whether a requeued message waits for a shard that this device may reach through its rings. Paused shards are reached through
-    /// the agent, in order, so two arriving shards never wait for each other.
+    /// the agent, in order, so two arriving shards never wait for each other. So are detoured ones, until that message is handled.
     fn could_overtake(&mut self, device: DeviceIndex, cx: &Context<'_>) -> bool {
         self.marks.retain_mut(|mark| {
             if cx.outbound.is_renumbered(mark) {
                 *mark = cx.outbound.last_of(mark.shard()).unwrap_or(*mark);
             }
-            let is_direct = |(_, receiver): (u32, Resident)| {
-                receiver.device == device && !matches!(receiver.state, State::Paused | State::Assigning)
+            let is_direct = |(slot, receiver): (u32, Resident)| {
+                receiver.device == device
+                    && !matches!(receiver.state, State::Paused | State::Assigning)
+                    && !cx.residence.is_detoured(device, slot)
             };
             cx.outbound.is_waiting(mark) && cx.residence.resident(mark.shard()).is_some_and(is_direct)
         });

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringfleet_abi::{Epoch, Incarnation};
+use ringfleet_abi::{Envelope, Epoch, Incarnation};
 use ringfleet_runs::image_buffers;
 
 use super::{Context, Migration, Migrations, ShardImage, Step};
@@ -11,7 +11,7 @@ use crate::dictionary::Dictionary;
 use crate::limits::{TRANSFER_CHUNK_BYTES, TRANSFER_WINDOW_BYTES};
 use crate::node::effects::Effects;
 use crate::node::links::Links;
-use crate::peer::{Lane, LinkId};
+use crate::peer::{Lane, LinkId, Source};
 use crate::wire::transfer::{TRANSFER_SINCE, Trailer, Transfer};
 
 /// An unfinished transfer at the source.
@@ -68,10 +68,24 @@ impl Migration {
         let key_texts = cx.dictionaries.list(self.shard()).to_vec();
         let logged_bytes = cx.dictionaries.of(self.shard()).map_or(0, Dictionary::logged_bytes);
         let producers = cx.producers.entries(self.shard()).to_vec();
-        let trailer = Trailer { filters, messages, actors, timers, key_texts, logged_bytes, producers }.encode();
+        let unread = cx.inbound.export_unread(self.shard(), &filters);
+        let trailer =
+            Trailer { filters, unread, messages, actors, timers, key_texts, logged_bytes, producers }.encode();
         upload.last_at = Some(upload.available());
         [image, Arc::new(trailer)].into_iter().for_each(|part| upload.push_piece(part));
         self.upload = Some(upload);
+    }
+
+    /// Whether these are whole messages of a client to this shard. They reach its worker without another check.
+    fn are_unread_of(&self, source: Source, slots: &[Envelope], cx: &Context<'_>) -> bool {
+        let is_ours = |slot: &Envelope| {
+            slot.from().as_client().is_some_and(|(session, _)| Source::Client(session) == source)
+                && !slot.is_control()
+                && cx.residence.receiver(slot) == Some(self.shard())
+        };
+        let is_whole =
+            |message: &[Envelope]| !message[0].is_continuation() && message[0].slots_after() + 1 == message.len();
+        slots.iter().all(is_ours) && slots.chunk_by(|slot, next| next.continues(slot)).all(is_whole)
     }
 
     /// The error is the reason to abort, and whether it is a lack of room.
@@ -97,12 +111,16 @@ impl Migration {
             self.pieces.push(ShardImage { bytes: Arc::new(bytes), actors: 0, timers: 0 });
             return Ok(());
         }
-        let (Trailer { filters, messages, actors, timers, key_texts, logged_bytes, producers }, image_len) =
+        let (Trailer { filters, unread, messages, actors, timers, key_texts, logged_bytes, producers }, image_len) =
             Trailer::decode(&bytes).map_err(|error| (format!("the transfer is corrupt: {error}"), false))?;
+        if !filters.iter().zip(&unread).all(|(filter, slots)| self.are_unread_of(filter.source, slots, cx)) {
+            return Err(("the transfer is corrupt: an unread message is not its channel's".to_owned(), false));
+        }
         // Before the commit, so that even the first refusal tells a sender exactly what was handled.
         if !cx.inbound.import(self.shard(), &filters, cx.now.mono_ns) {
             return Err(("the target tracks too many sessions to take the shard's".to_owned(), true));
         }
+        cx.inbound.import_unread(self.shard(), &filters, unread);
         let dictionary = Dictionary::from_list(key_texts, logged_bytes);
         cx.dictionaries.replace(self.shard(), Epoch(self.view.epoch), dictionary, cx.now.mono_ns);
         cx.producers.replace(self.shard(), Epoch(self.view.epoch), producers.iter().collect());

@@ -101,6 +101,11 @@ impl Residence {
         self.devices.iter().map(|device| device.detours.len()).sum()
     }
 
+    /// Whether the workers of its device reach a shard only through the agent, until all that waits for it now is handled.
+    pub fn is_detoured(&self, device: DeviceIndex, slot: u32) -> bool {
+        !self.is_returning(device) && self.devices[usize::from(device.0)].detours.waiting.contains(&slot)
+    }
+
     /// Takes the next step towards direct routes. Called whenever messages were acknowledged, a device has said something, or time has passed.
     pub fn settle_routes(&mut self, now: Now, outbound: &Outbound, effects: &mut Effects) {
         if self.shards_detoured() == 0 {

@@ -24,6 +24,7 @@
 //! | `shards` | The life cycle above, and the pauses that migration and durability ask for |
 //! | `routes` | The devices' versioned route tables |
 //! | `detours` | How a direct route opens without reordering messages (C3) |
+//! | `returns` | The routes while a device returns what is in its rings (C3) |
 //! | `leaving` | When a release may be reported (C3, C6) |
 //! | `members` | Devices that are lost and come back |
 //! | `queues` | The workers' ingress queues, and the gates of shards |
@@ -32,6 +33,7 @@ mod detours;
 mod leaving;
 mod members;
 mod queues;
+mod returns;
 mod routes;
 mod sets;
 mod shards;
@@ -46,6 +48,7 @@ use self::leaving::Leaving;
 #[cfg(test)]
 pub(super) use self::leaving::{CLOSED_MS_MAX, LOST_MS_MAX, OPEN_MS_MAX};
 use self::members::Member;
+use self::returns::Return;
 pub(super) use self::sets::{SetEntry, shard_of};
 use super::effects::Effects;
 use super::worker::WorkerQueue;
@@ -158,6 +161,9 @@ struct DevicePort {
     urgent: bool,
     /// Shards that its workers do not reach directly.
     detours: Detours,
+    returning: Return,
+    /// The version that it had flushed when somebody began to wait for a later one, and when that was.
+    awaited_flush: Option<(u64, u64)>,
     /// Where the next turn of `poll_ingress` begins.
     turn: usize,
     /// The first slots of a message whose others are in the next batch of egress.
@@ -182,6 +188,8 @@ impl DevicePort {
             routes_changed: false,
             urgent: false,
             detours: Detours::default(),
+            returning: Return::Off,
+            awaited_flush: None,
             turn: 0,
             partial: Vec::new(),
         }

@@ -9,6 +9,15 @@ use crate::node::effects::Effects;
 use crate::node::worker::WorkerQueue;
 
 impl Residence {
+    pub fn queue(&self, device: DeviceIndex, worker: WorkerIndex) -> &WorkerQueue {
+        &self.devices[usize::from(device.0)].workers[usize::from(worker.0)]
+    }
+
+    /// The slots of the shards whose gate is closed.
+    pub fn gated(&self) -> &[u32] {
+        &self.gated
+    }
+
     #[inline]
     pub fn queue_mut(&mut self, device: DeviceIndex, worker: WorkerIndex) -> &mut WorkerQueue {
         &mut self.queues_mut(device)[usize::from(worker.0)]

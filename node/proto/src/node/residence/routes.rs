@@ -5,7 +5,7 @@
 
 use ringfleet_abi::{Control, DeviceIndex, RouteTarget, ShardId};
 
-use super::{Residence, State};
+use super::{Residence, Return, State};
 use crate::node::effects::Effects;
 
 impl Residence {
@@ -30,7 +30,7 @@ impl Residence {
     pub fn commit_routes(&mut self, effects: &mut Effects) {
         for at in 0..self.devices.len() {
             let device = DeviceIndex(at as u16);
-            if self.devices[at].assigning == 0 {
+            if self.devices[at].assigning == 0 && self.devices[at].returning == Return::Off {
                 self.route_new_sets(device, effects);
             }
             let port = &self.devices[at];

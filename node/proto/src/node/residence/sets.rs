@@ -59,6 +59,12 @@ impl Residence {
         shard_of(SetId(envelope.from_set), entry.keys, entry.shards, envelope.from_key)
     }
 
+    /// The shard of a message's target.
+    pub fn receiver(&self, envelope: &Envelope) -> Option<ShardId> {
+        let entry = self.set(SetId(envelope.to_set))?;
+        shard_of(SetId(envelope.to_set), entry.keys, entry.shards, envelope.to_key)
+    }
+
     /// Copies a view's sets and placement. No shard moves until it is reconciled.
     pub fn adopt(&mut self, view: &NodeView, effects: &mut Effects) {
         self.see_devices(view);

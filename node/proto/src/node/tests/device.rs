@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use ringfleet_abi::DeviceIndex;
+use ringfleet_abi::answer::STAMP_RETURNED;
 use ringfleet_abi::{
     ActorId, Control, Envelope, Epoch, Flags, Hlc, KeySpace, RouteTarget, SetId, ShadowStep, ShardId, Status,
     TransferError, Verdict, VerdictBody, WorkerIndex,
@@ -86,6 +87,9 @@ struct Worker {
     gates: HashSet<u32>,
     /// Controls not carried out yet.
     controls: VecDeque<Control>,
+    /// It is in a slow handler until then.
+    busy_until_ns: u64,
+    skip_until: u64,
 }
 
 /// What a damaged device does to its 100th ingress envelope.
@@ -156,6 +160,15 @@ pub struct Device {
     pub refuse_percent: u64,
     pub slots: u32,
     pub damage: Option<Damage>,
+    /// A set whose handlers take so long.
+    pub slow: Option<(SetId, u64)>,
+    /// Whether it gives no unread messages back.
+    pub keeps_backlog: bool,
+    returns_rings: bool,
+    /// Slots that it has given back.
+    pub skipped: u64,
+    pub returned: u64,
+    now_ns: u64,
 }
 
 impl Device {
@@ -201,6 +214,12 @@ impl Device {
             refuse_percent: 0,
             slots,
             damage: None,
+            slow: None,
+            keeps_backlog: false,
+            returns_rings: false,
+            skipped: 0,
+            returned: 0,
+            now_ns: 0,
         }
     }
 
@@ -241,6 +260,9 @@ impl Device {
     pub fn submit(&mut self, control: Control) {
         match control {
             Control::Lease { deadline_ns } => self.lease_ns = deadline_ns,
+            Control::SkipIngress { .. } | Control::ReturnRings { .. } if self.keeps_backlog => {}
+            Control::SkipIngress { worker, until } => self.workers[usize::from(worker.0)].skip_until = until,
+            Control::ReturnRings { is_on } => self.returns_rings = is_on,
             Control::Shadow { ticket, step } if self.halt.is_none() || step.is_for_halted() => match step {
                 ShadowStep::Halt => (self.halt, self.included) = (Some((ticket, false)), Vec::new()),
                 ShadowStep::Include(set) => self.included.push(set),
@@ -426,13 +448,20 @@ impl Device {
         if self.halt.is_some_and(|(_, is_answered)| is_answered || rng.percent(50)) {
             return self.step_halted(rng, checker);
         }
+        self.now_ns = now_ns;
         for at in 0..self.workers.len() {
+            if now_ns < self.workers[at].busy_until_ns {
+                continue;
+            }
             while rng.percent(60) {
                 let Some(control) = self.workers[at].controls.pop_front() else { break };
                 self.carry_out(at, control, rng, checker);
             }
             for _ in 0..rng.below(24) {
                 let from_ring = rng.percent(50);
+                if now_ns < self.workers[at].busy_until_ns || self.hand_back(at, rng) {
+                    break;
+                }
                 let worker = &mut self.workers[at];
                 if from_ring && let Some(envelope) = worker.ring.pop_front() {
                     worker.ring_taken += 1;
@@ -451,6 +480,31 @@ impl Device {
         if let Some((version, _)) = self.flushing.take_if(|(_, ends)| is_past(ends)) {
             self.statuses.push_back(Status::RouteFlushed { version });
         }
+    }
+
+    /// Gives some unread messages back. Returns whether there were any.
+    fn hand_back(&mut self, at: usize, rng: &mut Rng) -> bool {
+        let (worker, before) = (&mut self.workers[at], self.skipped + self.returned);
+        let is_inside = |input: &VecDeque<Envelope>| input.front().is_some_and(Envelope::is_continuation);
+        if worker.taken < worker.skip_until && !is_inside(&worker.ingress) {
+            self.egress.push_back(Envelope::skipped(WorkerIndex(at as u16), worker.taken));
+            while (worker.taken < worker.skip_until) && worker.ingress.pop_front().is_some() {
+                (worker.taken, worker.done, self.skipped) = (worker.taken + 1, worker.done + 1, self.skipped + 1);
+                if !is_inside(&worker.ingress) && rng.percent(5) {
+                    break;
+                }
+            }
+        }
+        if self.returns_rings && !is_inside(&worker.ring) {
+            while let Some(slot) = worker.ring.pop_front() {
+                self.egress.push_back(Envelope { hlc: slot.hlc | STAMP_RETURNED, ..slot });
+                (worker.ring_taken, self.returned) = (worker.ring_taken + 1, self.returned + 1);
+                if !is_inside(&worker.ring) && rng.percent(5) {
+                    break;
+                }
+            }
+        }
+        self.skipped + self.returned > before
     }
 
     fn step_halted(&mut self, rng: &mut Rng, checker: &Checker) {
@@ -594,6 +648,9 @@ impl Device {
         if envelope.is_continuation() {
             self.handled += 1;
             return;
+        }
+        if let Some((_, cost_ns)) = self.slow.filter(|(set, _)| *set == to.set) {
+            self.workers[at].busy_until_ns = self.now_ns + cost_ns;
         }
         let lineage = self.lineages[&shard];
         if self.publishes {

@@ -21,7 +21,7 @@ use crate::now::NS_PER_MS;
 const PREFIX: &str = "group";
 const SETS: [u16; 2] = [1, 2];
 /// Each client message causes this many more.
-const HOPS: u32 = 12;
+pub const HOPS: u32 = 12;
 
 #[derive(Debug, Default)]
 struct Stream {
@@ -45,13 +45,13 @@ pub struct Groups {
     jobs: Vec<(u64, usize, Job)>,
     is_store_down: bool,
     recovered_shards: usize,
-    checkpoints: u64,
+    pub checkpoints: u64,
     in_flight_recorded: usize,
     /// Parts that came from shadows and from drains, and the messages in those shadows.
     shadowed: u64,
     drained: u64,
     in_shadows: usize,
-    failures: Vec<String>,
+    pub failures: Vec<String>,
     recoveries: u64,
     replayed: u64,
     sealed: u64,
@@ -68,7 +68,7 @@ impl Net {
         net.with_group(&SETS, durability)
     }
 
-    fn deny_shadows(&mut self, percent: u64) {
+    pub fn deny_shadows(&mut self, percent: u64) {
         let devices = self.nodes.iter_mut().flat_map(|node| &mut node.devices);
         devices.for_each(|device| device.no_room_for_shadow_percent = percent);
     }
@@ -99,7 +99,7 @@ impl Net {
         Some(upload)
     }
 
-    fn with_group(mut self, sets: &[u16], durability: Durability) -> Self {
+    pub fn with_group(mut self, sets: &[u16], durability: Durability) -> Self {
         self.migrations.enabled = true;
         self.nodes.iter_mut().for_each(|node| node.views.clear());
         self.clients.iter_mut().for_each(|client| client.views.clear());
@@ -161,7 +161,7 @@ impl Net {
         self.groups.recovered_shards = 0;
     }
 
-    fn order_rollback(&mut self) {
+    pub fn order_rollback(&mut self) {
         self.view.index += 1;
         self.roll_back();
         self.groups.placed = self.placement();
@@ -172,7 +172,7 @@ impl Net {
         !self.group().cutting && self.group().plan.is_none()
     }
 
-    fn begin_cut(&mut self) {
+    pub fn begin_cut(&mut self) {
         if self.is_idle() && self.view.migrations.is_empty() {
             self.view.index += 1;
             (self.view.groups[0].cut, self.view.groups[0].cutting) = (self.view.index, true);
@@ -288,7 +288,7 @@ impl Net {
         }
     }
 
-    fn run_until(&mut self, mut is_done: impl FnMut(&mut Self) -> bool) {
+    pub fn run_until(&mut self, mut is_done: impl FnMut(&mut Self) -> bool) {
         let deadline_ns = self.now_ns + 20_000 * NS_PER_MS;
         while !is_done(self) {
             assert!(self.now_ns < deadline_ns, "stuck with {:?}", self.view.groups);
@@ -297,7 +297,7 @@ impl Net {
     }
 
     /// Clients tell and ask while cuts and migrations alternate.
-    fn work(&mut self, steps: u64) {
+    pub fn work(&mut self, steps: u64) {
         for _ in 0..steps {
             let (client, is_ask) = (self.rng.below(2) as usize, self.rng.percent(30));
             if self.rng.percent(40) {
@@ -325,7 +325,7 @@ impl Net {
         self.clients.iter().map(of).sum()
     }
 
-    fn assert_exactly_once(&mut self, seed: u64) {
+    pub fn assert_exactly_once(&mut self, seed: u64) {
         self.faults = Faults::NONE;
         self.run_until(|net| net.is_idle() && net.is_quiet());
         let sent = self.sum_of_clients(|client| client.enqueued);

@@ -21,9 +21,9 @@ pub struct Migrations {
     pub version: u16,
     /// Ends that have reported: the migration, and whether it is the source.
     done: BTreeSet<(u64, bool)>,
-    committed: u64,
-    aborted: u64,
-    failures: Vec<String>,
+    pub committed: u64,
+    pub aborted: u64,
+    pub failures: Vec<String>,
 }
 
 impl Net {
@@ -120,7 +120,7 @@ impl Net {
         }
     }
 
-    fn assert_settles(&mut self, seed: u64) {
+    pub fn assert_settles(&mut self, seed: u64) {
         self.settle();
         (0..500).for_each(|_| self.step());
         let nodes = || self.nodes.iter().filter(|node| node.alive).map(|node| &node.proto);

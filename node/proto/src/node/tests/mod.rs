@@ -4,6 +4,7 @@
 //! every step the ledgers must balance (C7), queues be within their bounds (C9), and each worker's handling must be in the
 //! order sent (C3). `RINGFLEET_SEEDS=n` runs n seeds of each scenario instead of a few.
 
+mod backlog;
 mod device;
 mod durability;
 mod leaving;

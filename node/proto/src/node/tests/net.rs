@@ -110,6 +110,8 @@ pub struct Client {
     pub busy: u64,
     pub replies: u64,
     pub asks: u64,
+    /// Whether it sends nothing, not even again.
+    pub is_away: bool,
 }
 
 /// What goes wrong, and how often: once in so many steps; 0 is never.
@@ -294,6 +296,7 @@ impl Net {
                 busy: 0,
                 replies: 0,
                 asks: 0,
+                is_away: false,
             })
             .collect();
         let mut net = Self {
@@ -869,7 +872,7 @@ impl Net {
     fn run_client(&mut self, at: usize) {
         let now = self.now();
         self.clients[at].outbound.handle_timeout(now);
-        loop {
+        while !self.clients[at].is_away {
             let mut frame = Vec::new();
             let Some(peer) = self.clients[at].outbound.poll_frame(0, &mut frame) else { break };
             let node = self.nodes.iter().position(|node| node.incarnation == peer.0).expect("a node");
