@@ -8,8 +8,8 @@ use std::time::Duration;
 const POLL: Duration = Duration::from_millis(20);
 /// How much later than a coordinator a node may be signalled.
 const GRACE: Duration = Duration::from_secs(1);
-/// The longest delay of a stop. Kubernetes kills a pod after 30 s by default.
-const LIMIT: Duration = Duration::from_secs(25);
+/// The longest delay of a stop. It is the nodes' drain timeouts that end the wait, and the chart allows an hour for them.
+const LIMIT: Duration = Duration::from_secs(3600);
 /// Without a leader for this long, nodes have given up too.
 const UNHEARD_MAX: Duration = Duration::from_secs(4);
 

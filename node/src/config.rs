@@ -57,7 +57,7 @@ pub struct NodeOptions {
     pub actor_memory_bytes: Option<u64>,
     /// Whether `/deadletters` includes the contents of messages.
     pub dead_letter_payloads: bool,
-    /// How long a stopping node waits for its shards to migrate away; 25 s if absent. Zero stops it without a drain.
+    /// How long a stopping node has to migrate its shards away and to take final checkpoints; 25 s if absent. Zero stops it without a drain.
     pub drain_timeout: Option<Duration>,
     /// Where checkpoints and journals are kept. A node without a store runs no durable sets.
     pub store: Option<StoreOptions>,

@@ -17,12 +17,13 @@ use crate::membership::{Membership, Request};
 use crate::storage::report_once;
 
 /// Below the 30 s that Kubernetes waits by default, which leaves time to stop the devices.
-pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(25);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long the coordinators may be silent before the drain is given up. An election takes up to 2 s (C10).
+/// How long the coordinators may be silent before a node gives up what is not worth its whole timeout. An election takes up to 2 s (C10).
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(4);
-/// The part of the drain timeout that is kept for final checkpoints, and the least that they get.
-const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The least that final checkpoints get, however short the drain timeout is.
+const CHECKPOINT_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+const SILENCE: &str = "no coordinator answers";
 /// Time for clients to read the last replies before their connections close.
 const LINGER: Duration = Duration::from_millis(200);
 
@@ -42,22 +43,31 @@ impl Drain {
 
     /// Returns when the shards have left, cannot leave, or the timeout has passed. Logs what is lost by stopping then, and fails if
     /// that includes durable state.
-    pub(crate) async fn run(self, timeout: Duration) -> Result<(), NodeError> {
+    ///
+    /// Durable shards that have not left by half the timeout get the rest for their final checkpoints. What those leave of it goes to
+    /// the volatile shards again.
+    pub(crate) async fn run(self, given: Option<Duration>) -> Result<(), NodeError> {
+        let timeout = given.unwrap_or(DEFAULT_TIMEOUT);
+        // Without a timeout of its own, a node that stops after its coordinators should not keep its operator waiting.
+        let silence_max = given.unwrap_or(COORDINATOR_TIMEOUT);
         let (had_shards, deadline) = (!self.owned(&[]).is_empty(), self.env.now() + timeout);
-        let reserve = if self.groups().is_empty() { Duration::ZERO } else { CHECKPOINT_TIMEOUT.min(timeout / 2) };
-        let outcome = if timeout.is_zero() {
+        let first = if self.groups().is_empty() { timeout } else { timeout / 2 };
+        let mut outcome = if timeout.is_zero() {
             Err("draining is switched off".to_owned())
         } else if self.view.borrow().as_ref().is_none_or(|view| view.members.len() < 2) {
             Err("there is no other node".to_owned())
         } else {
             tracing::info!(shards = self.owned(&[]), ?timeout, "draining before shutdown");
-            self.drain_within(timeout - reserve).await
+            self.drain_within(first, silence_max).await
         };
-        let deadline = deadline.max(self.env.now() + CHECKPOINT_TIMEOUT);
-        let groups = self.groups();
-        let checkpoints = join_all(groups.iter().map(|group| self.checkpoint_by(group, deadline))).await;
+        let was_cut_short = outcome.is_err() && self.env.now() + (timeout - first) >= deadline;
+        let (groups, checkpoint_deadline) = (self.groups(), deadline.max(self.env.now() + CHECKPOINT_TIMEOUT_MIN));
+        let checkpoints = join_all(groups.iter().map(|group| self.checkpoint_by(group, checkpoint_deadline))).await;
         // These recover from the store, with or without a final checkpoint.
         let saved: Vec<u16> = groups.iter().flat_map(|group| group.sets.clone()).collect();
+        if was_cut_short && self.env.now() < deadline && !self.owned(&saved).is_empty() {
+            outcome = self.drain_within(deadline - self.env.now(), silence_max).await;
+        }
         match (outcome, self.owned(&saved)) {
             (Ok(()), _) if had_shards => {
                 tracing::info!("drained: every shard has moved to another node");
@@ -87,8 +97,11 @@ impl Drain {
             return Ok(());
         };
         tracing::warn!(group = group.name, reason, "no final checkpoint: the group goes back to its last one");
-        let view = self.view.borrow().clone();
-        view.and_then(|view| unsaved(&view, &group.name, reason)).map_or(Ok(()), Err)
+        self.unsaved(&group.name, &reason).map_or(Ok(()), Err)
+    }
+
+    fn unsaved(&self, group: &str, reason: &str) -> Option<NodeError> {
+        unsaved(self.view.borrow().as_ref()?, group, reason.to_owned())
     }
 
     async fn wait_for_checkpoint(&self, group: &str, problem: &mut Option<String>) -> Result<(), String> {
@@ -99,22 +112,22 @@ impl Drain {
                 Some(Ok(progress)) => (*problem, heard) = (progress.problem, self.env.now()),
                 Some(Err(Failure::Refused(refusal))) => return Err(refusal.message),
                 Some(Err(_)) if self.env.now() < heard + COORDINATOR_TIMEOUT => {}
-                Some(Err(_)) => return Err("no coordinator answers".to_owned()),
+                Some(Err(_)) if self.unsaved(group, "").is_some() => *problem = Some(SILENCE.to_owned()),
+                Some(Err(_)) => return Err(SILENCE.to_owned()),
                 None => return Err("the node is no longer a member".to_owned()),
             }
             self.env.sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn drain_within(&self, timeout: Duration) -> Result<(), String> {
-        let drained = self.env.timeout(timeout, self.wait_until_empty()).await;
-        drained.unwrap_or_else(|_| Err(format!("the drain timeout of {timeout:?} has passed")))
+    async fn drain_within(&self, timeout: Duration, silence_max: Duration) -> Result<(), String> {
+        let drained = self.env.timeout(timeout, self.wait_until_empty(silence_max)).await;
+        drained.unwrap_or_else(|_| Err("the drain timeout has passed".to_owned()))
     }
 
-    async fn wait_until_empty(&self) -> Result<(), String> {
+    async fn wait_until_empty(&self, silence_max: Duration) -> Result<(), String> {
         loop {
-            let status = self.env.timeout(COORDINATOR_TIMEOUT, self.poll()).await;
-            let status = status.map_err(|_| "no coordinator answers".to_owned())??;
+            let status = self.env.timeout(silence_max, self.poll()).await.map_err(|_| SILENCE.to_owned())??;
             if status.is_settled() {
                 return if status.stuck == 0 { Ok(()) } else { Err(status.reason) };
             }
@@ -173,7 +186,8 @@ mod tests {
     async fn drain(timeout: Duration, answers: Vec<Result<DrainStatus, Failure>>) -> (Result<(), String>, usize) {
         let (requests, mut asked) = mpsc::channel(1);
         let drain = Drain { env: Env::tokio(), incarnation: Incarnation(1), requests, view: watch::channel(None).1 };
-        let (mut answers, mut drained) = (answers.into_iter(), std::pin::pin!(drain.drain_within(timeout)));
+        let (mut answers, mut drained) =
+            (answers.into_iter(), std::pin::pin!(drain.drain_within(timeout, COORDINATOR_TIMEOUT)));
         loop {
             tokio::select! {
                 biased;
@@ -197,6 +211,6 @@ mod tests {
         let stuck = drain(DEFAULT_TIMEOUT, vec![Ok(status(3, 1, 2)), Ok(status(2, 0, 2))]).await;
         assert_eq!(stuck, (Err("no target".to_owned()), 0));
         let (late, _) = drain(Duration::from_millis(100), vec![Ok(status(3, 1, 0))]).await;
-        assert_eq!(late, Err("the drain timeout of 100ms has passed".to_owned()));
+        assert_eq!(late, Err("the drain timeout has passed".to_owned()));
     }
 }

@@ -177,7 +177,7 @@ async fn run_agent(
         joins,
         devices,
         store,
-        drain_timeout: options.drain_timeout.unwrap_or(crate::drain::DEFAULT_TIMEOUT),
+        drain_timeout: options.drain_timeout,
         journal_interval: options.journal_interval,
         checkpoints_drain: options.checkpoints_drain,
         actor_bytes: actor_bytes.and_then(|bytes| bytes.checked_div(cpu_devices)),
@@ -395,7 +395,7 @@ struct Node {
     joins: mpsc::Sender<Join>,
     devices: Devices,
     store: Option<Store>,
-    drain_timeout: Duration,
+    drain_timeout: Option<Duration>,
     journal_interval: Duration,
     checkpoints_drain: bool,
     /// Of each CPU device.

@@ -57,7 +57,7 @@ node:
   gpuSwitches: {}
   cpuWorkers: 2
   runtimeClassName: ""
-  # Time for a terminating pod to move its actors to other nodes.
+  # Time for a terminating pod to move its actors to other nodes, or to take their final checkpoints.
   drainSeconds: 120
   # The least time between two journal writes: fewer requests to the store, later acknowledgements.
   journalIntervalMs: 0

@@ -124,7 +124,7 @@ settings! {
         #[arg(long, value_name = "TIME", value_parser = duration)]
         #[serde(deserialize_with = "duration_text")]
         pub join_deadline: Option<Duration>,
-        /// On SIGTERM, how long to wait for shards to migrate to other nodes; 0 skips the drain [default: 25s].
+        /// On SIGTERM, the time for migrating shards away and for final checkpoints; 0 skips the drain [default: 25s].
         #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
         #[serde(deserialize_with = "duration_or_zero_text")]
         pub drain_timeout: Option<Duration>,

@@ -14,5 +14,7 @@
   (print "--peers=" (include "ringfleet.peers" .))
   (print "--lease-ms=" (int $values.leaseMs))
 }}
-{{- $_ := merge $values (dict "args" $args "graceSeconds" 30 "claimRetention" "Retain") }}
+{{- /* A stopping coordinator serves until the nodes that stop with it have saved their state. */}}
+{{- $grace := max 30 (add .Values.node.drainSeconds 15) }}
+{{- $_ := merge $values (dict "args" $args "graceSeconds" $grace "claimRetention" "Retain") }}
 {{- include "ringfleet.server" (list . "coordinator" $values) }}

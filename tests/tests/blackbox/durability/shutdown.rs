@@ -1,5 +1,7 @@
 //! All processes stop at once, as when their host shuts down.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use ringfleet::local::{Kind, Signal};
 use ringfleet_tests::cluster::{PATIENCE, STEADY_LEASE_MS, TestCluster};
@@ -48,5 +50,29 @@ fn full_durability_a_node_that_cannot_save_a_snapshot_set_says_so_and_fails() {
             "error: running node n1: no final checkpoint of group default (no coordinator answers): what set counter";
         ensure!(log.contains(error), "{log}");
         Ok(())
+    });
+}
+
+#[test]
+#[ignore = "full tier: durability"]
+fn full_durability_a_stopping_node_waits_for_its_coordinators_as_long_as_it_may() {
+    run(async |env| {
+        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            small(config);
+            (config.nodes, config.lease_ms) = (1, Some(60_000));
+            config.node_args = vec!["--drain-timeout".to_owned(), "50s".to_owned()];
+        })
+        .await?;
+        apply(&cluster, &counters())?;
+        ensure!(add_to_counters(&cluster).await? == 20);
+        cluster.signal_coordinators(Signal::STOP)?;
+        cluster.local.signal("n1", Signal::TERM)?;
+        // Longer than a final checkpoint gets without a drain timeout.
+        env.sleep(Duration::from_secs(12)).await;
+        cluster.signal_coordinators(Signal::CONT)?;
+        cluster.local.stop("n1", PATIENCE).await?;
+        start_nodes(&mut cluster).await?;
+        ensure!(add_to_counters(&cluster).await? == 40, "C5: an orderly stop lost state\n{}", cluster.last_logs());
+        cluster.stop().await
     });
 }
