@@ -238,7 +238,7 @@ impl CommandBody {
     }
 
     fn is_of_v4(&self) -> bool {
-        matches!(self, Self::Placement(PlacementCommand::Upgraded { .. }))
+        matches!(self, Self::Placement(PlacementCommand::Upgraded { .. }) | Self::Group(GroupCommand::Delete { .. }))
     }
 
     /// The set that it applies.
@@ -255,7 +255,7 @@ impl CommandBody {
     }
 }
 
-const fn is_zero(number: &u16) -> bool {
+pub(crate) const fn is_zero(number: &u16) -> bool {
     *number == 0
 }
 

@@ -73,7 +73,14 @@ impl Service {
             AdminVerb::MoveShard { set, index, to } => self.move_shard(operation, set, index, to, deadline).await,
             AdminVerb::Cordon { node, device, mode } => self.cordon(operation, node, device, mode, deadline).await,
             AdminVerb::Rebalance { set, dry_run: false } => self.rebalance(operation, set, deadline).await,
-            AdminVerb::Delete { set } => self.write(operation, CommandBody::DeleteSet { set }, deadline).await,
+            AdminVerb::Delete { set } => {
+                let body = if request.force {
+                    CommandBody::DeleteSet { set }
+                } else {
+                    self.prepare_deletion(operation, set, deadline).await?
+                };
+                self.write(operation, body, deadline).await
+            }
             AdminVerb::Checkpoint { group } => {
                 let command = match request.move_to {
                     Some(to) => GroupCommand::Move { group, to },

@@ -41,6 +41,39 @@ impl Service {
         }
     }
 
+    /// The command that deletes a set after a final checkpoint. Before rules 4 the state cannot wait for one, so the request does,
+    /// while the set still serves.
+    pub(super) async fn prepare_deletion(
+        &self,
+        operation: &Operation,
+        set: String,
+        deadline: Instant,
+    ) -> Result<CommandBody, Failure> {
+        self.confirm(deadline, "delete").await?;
+        if self.group.published().state().rules() >= Rules::V4 {
+            return Ok(CommandBody::Group(GroupCommand::Delete { set }));
+        }
+        let uncommitted = |since| self.group.published().state().uncommitted_group(&set, since);
+        if let Some(group) = uncommitted(u64::MAX) {
+            let checkpoint = operation.preparation(CommandBody::Group(GroupCommand::Checkpoint { group }));
+            let since = match self.propose(checkpoint, deadline).await? {
+                Outcome::Requested { index } => index,
+                other => return Err(odd(&other)),
+            };
+            while let Some(group) = uncommitted(since) {
+                // The answer must arrive before the caller gives up.
+                if self.env.now() + 4 * TICK >= deadline {
+                    let message = format!(
+                        "set `{set}` is not deleted before group `{group}` has taken a final checkpoint; retry, or skip that with --force"
+                    );
+                    return Err(Failure::Unavailable { message });
+                }
+                self.env.sleep(TICK).await;
+            }
+        }
+        Ok(CommandBody::DeleteSet { set })
+    }
+
     pub(super) async fn group_reported(
         &self,
         caller: &Caller,

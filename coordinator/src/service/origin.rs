@@ -31,6 +31,11 @@ impl Operation {
     pub(super) fn command(&self, body: CommandBody) -> Command {
         Command { operation: Some(self.id), body, origin: self.origin.clone() }
     }
+
+    /// A command that prepares the change. It is not audited, and every retry of the request gets its first outcome.
+    pub(super) fn preparation(&self, body: CommandBody) -> Command {
+        Command { operation: Some(!self.id), body, origin: None }
+    }
 }
 
 struct Change<'a> {
@@ -59,7 +64,9 @@ fn of_cluster(request: &AdminRequest) -> Option<Change<'_>> {
         AdminVerb::Scale { set, workers, discard_state } => {
             to("scale_set", set, json!({ "workers": workers, "discard_state": discard_state }))
         }
-        AdminVerb::Delete { set } => to("delete_set", set, Value::Null),
+        AdminVerb::Delete { set } => {
+            to("delete_set", set, if request.force { json!({ "force": true }) } else { Value::Null })
+        }
         AdminVerb::AddCoordinator { name, addr } => to("add_coordinator", name, json!({ "addr": addr })),
         AdminVerb::RemoveCoordinator { name } => to("remove_coordinator", name, Value::Null),
         AdminVerb::MoveShard { set, index, to: place } => to("move_shard", set, json!({ "shard": index, "to": place })),

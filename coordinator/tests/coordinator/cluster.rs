@@ -128,6 +128,7 @@ fn a_follower_that_missed_more_than_the_log_keeps_gets_a_snapshot() {
                     async move {
                         let request = AdminRequest {
                             move_to: None,
+                            force: false,
                             key_types: false,
                             tables: None,
                             topics: None,
@@ -203,6 +204,7 @@ fn a_leader_that_is_cut_off_grants_no_lease_and_answers_no_read() {
         // It still believes to lead, or has heard nothing: either way it tells nobody anything.
         let request = AdminRequest {
             move_to: None,
+            force: false,
             key_types: false,
             tables: None,
             topics: None,
@@ -235,6 +237,7 @@ fn without_a_quorum_reads_and_writes_say_so_by_their_deadline() {
             let began_ns = env.monotonic_ns();
             let request = AdminRequest {
                 move_to: None,
+                force: false,
                 key_types: false,
                 tables: None,
                 topics: None,
@@ -425,6 +428,7 @@ fn roles_names_and_bytes_that_do_not_fit_are_refused() {
         let document = ActorSet::new("a", "t");
         let request = |verb| AdminRequest {
             move_to: None,
+            force: false,
             key_types: false,
             tables: None,
             topics: None,
@@ -475,6 +479,7 @@ fn sessions_are_looked_up_by_nodes() {
         let joined = cluster.join("n1", 1).await.unwrap();
         let request = AdminRequest {
             move_to: None,
+            force: false,
             key_types: false,
             tables: None,
             topics: None,
@@ -506,6 +511,7 @@ fn sessions_are_kept_and_closed_by_who_opened_them_and_by_nobody_else() {
                     (Role::Client, name),
                     AdminRequest {
                         move_to: None,
+                        force: false,
                         key_types: false,
                         tables: None,
                         topics: None,

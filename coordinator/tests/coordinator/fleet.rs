@@ -66,6 +66,7 @@ impl Caller {
         let operation = u128::from(fnv1a64(name.as_bytes())) << 16 | u128::from(shards);
         let request = AdminRequest {
             move_to: None,
+            force: false,
             key_types: false,
             tables: None,
             topics: None,

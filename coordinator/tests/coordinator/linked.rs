@@ -134,6 +134,7 @@ impl Asker {
     async fn admin(&mut self, operation: u128, verb: AdminVerb) -> Result<AdminAnswer, Failure> {
         let request = encode(&AdminRequest {
             move_to: None,
+            force: false,
             key_types: false,
             tables: None,
             topics: None,

@@ -191,6 +191,7 @@ fn a_new_coordinator_that_hears_nothing_of_the_leader_does_not_vote() {
         for operation in [1, 2] {
             let request = AdminRequest {
                 move_to: None,
+                force: false,
                 key_types: false,
                 tables: None,
                 topics: None,

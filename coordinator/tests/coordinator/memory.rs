@@ -261,6 +261,7 @@ impl Cluster {
             for name in self.reachable() {
                 let request = AdminRequest {
                     move_to: None,
+                    force: false,
                     key_types: false,
                     tables: None,
                     topics: None,

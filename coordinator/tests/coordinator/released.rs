@@ -158,6 +158,7 @@ fn a_new_cluster_has_the_newest_rules_and_answers_old_callers_in_their_format() 
         assert_eq!(state(&cluster, "c1").rules(), Rules::NEWEST);
         let request = AdminRequest {
             move_to: None,
+            force: false,
             key_types: false,
             tables: None,
             topics: None,

@@ -95,6 +95,7 @@ async fn fetch(service: &Service, have_index: u64) -> Bytes {
     let verb = AdminVerb::Directory { have_index, wait_ms: 20_000 };
     let request = AdminRequest {
         move_to: None,
+        force: false,
         key_types: false,
         tables: None,
         topics: None,

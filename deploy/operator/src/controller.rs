@@ -130,15 +130,22 @@ async fn write_status(api: &Api<ActorSet>, resource: &ActorSet, status: &Status)
 
 impl Context {
     /// Calls are rare, so each has its own client and thereby the newest certificate.
-    async fn call(&self, verb: AdminVerb) -> Result<AdminAnswer, CallError> {
+    async fn with_client<F: Future<Output = Result<AdminAnswer, CallError>>>(
+        &self,
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<AdminAnswer, CallError> {
         let connect = || -> anyhow::Result<Client> {
             let identity = Identity::load(&*self.env.disk(), &self.args.identity)?;
             Ok(Client::new(&self.env, ClientConfig::new(self.args.coordinators.clone(), identity))?)
         };
         let client = connect().map_err(|error| CallError::Local(format!("{error:#}")))?;
-        let answer = client.for_tenant(&self.tenant).call(verb, CALL_TIMEOUT).await;
+        let answer = call(client.for_tenant(&self.tenant)).await;
         client.close(CLOSE_TIMEOUT).await;
         answer
+    }
+
+    async fn call(&self, verb: AdminVerb) -> Result<AdminAnswer, CallError> {
+        self.with_client(|client| async move { client.call(verb, CALL_TIMEOUT).await }).await
     }
 }
 
@@ -164,7 +171,11 @@ impl Cluster for Context {
         }
     }
 
-    async fn delete(&self, name: &str) -> Result<(), CallError> {
+    async fn delete(&self, name: &str, force: bool) -> Result<(), CallError> {
+        if force {
+            let forced = |client: Client| async move { client.force_delete(name, CALL_TIMEOUT).await };
+            return self.with_client(forced).await.map(drop);
+        }
         self.call(AdminVerb::Delete { set: name.to_owned() }).await.map(drop)
     }
 }

@@ -14,8 +14,12 @@ pub trait Cluster {
     async fn describe(&self, name: &str) -> Result<Option<SetInfo>, CallError>;
     /// Returns the id of the set.
     async fn apply(&self, manifest: Manifest) -> Result<u16, CallError>;
-    async fn delete(&self, name: &str) -> Result<(), CallError>;
+    /// Unless `force`, a durable set takes a final checkpoint first.
+    async fn delete(&self, name: &str, force: bool) -> Result<(), CallError>;
 }
+
+/// With the value `true`, the resource's set is deleted without a final checkpoint.
+const FORCE_DELETE: &str = "ringfleet.io/force-delete";
 
 /// Creates, adopts or updates the resource's set. A durable set is created only once.
 pub async fn apply(cluster: &impl Cluster, resource: &ActorSet, now_ms: u64) -> Status {
@@ -76,14 +80,23 @@ pub async fn delete(cluster: &impl Cluster, resource: &ActorSet, now_ms: u64) ->
     // A refused resource owns nothing: a set of the same name, and its state, are somebody else's.
     let owned = status.set_id?;
     let name = resource.name_any();
+    let force = resource.annotations().get(FORCE_DELETE).is_some_and(|value| value == "true");
+    let mut progress = "nodes are releasing the shards".to_owned();
     let requested = match cluster.describe(&name).await {
-        Ok(set) => match set.filter(|set| set.set == owned)?.state {
-            SetState::Deleting => Ok(()),
-            _ => cluster.delete(&name).await,
-        },
+        Ok(set) => {
+            let set = set.filter(|set| set.set == owned)?;
+            match (set.state, set.placement_problem) {
+                (SetState::Deleting, None) => Ok(()),
+                (SetState::Deleting, Some(problem)) if !force => {
+                    progress = format!("{problem}; the annotation {FORCE_DELETE}=true skips that");
+                    Ok(())
+                }
+                _ => cluster.delete(&name, force).await,
+            }
+        }
         Err(error) => Err(error),
     };
-    let deleting = |()| Observation::new(Some(false), "Deleting", "nodes are releasing the shards");
+    let deleting = |()| Observation::new(Some(false), "Deleting", progress);
     status.set_conditions(requested.map_or_else(|error| failure(&error), deleting), now_ms);
     Some(status)
 }
@@ -146,8 +159,11 @@ mod tests {
             Ok(7)
         }
 
-        async fn delete(&self, _: &str) -> Result<(), CallError> {
-            self.edit(|set| set.state = SetState::Deleting);
+        async fn delete(&self, _: &str, force: bool) -> Result<(), CallError> {
+            self.edit(|set| {
+                let waits = !force && set.document.spec.durability != Durability::Volatile;
+                (set.state, set.placement_problem) = (SetState::Deleting, waits.then(|| "the store is full".into()));
+            });
             self.writes.update(|writes| writes + 1);
             Ok(())
         }
@@ -237,6 +253,22 @@ mod tests {
         assert!(!cluster.finalizes(&resource));
         cluster.down.set(false);
         assert!(cluster.finalizes(&resource));
+    }
+
+    #[test]
+    fn a_deletion_shows_why_it_waits_for_its_checkpoint_and_an_annotation_forces_it() {
+        let cluster = Fake::default();
+        let mut resource = ActorSet::new("a", Spec(json!({"type": "t", "shards": 4, "durability": "journal"})));
+        cluster.step(&mut resource, 1);
+        let message = |resource: &ActorSet| {
+            delete(&cluster, resource, 0).now_or_never().flatten().unwrap().conditions[1].message.clone()
+        };
+        message(&resource);
+        assert_eq!(message(&resource), "the store is full; the annotation ringfleet.io/force-delete=true skips that");
+        assert_eq!(cluster.writes.get(), 2);
+        resource.annotations_mut().insert(FORCE_DELETE.into(), "true".into());
+        message(&resource);
+        assert_eq!((message(&resource).as_str(), cluster.writes.get()), ("nodes are releasing the shards", 3));
     }
 
     #[test]

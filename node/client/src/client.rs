@@ -182,6 +182,15 @@ impl Client {
         self.coordinators.call(verb, limit).await
     }
 
+    /// Deletes a set without the final checkpoint that [`AdminVerb::Delete`] waits for. What a durable set has published since its
+    /// last checkpoint is lost, and so is the newer state of a `snapshot` set.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn force_delete(&self, set: &str, limit: Duration) -> Result<AdminAnswer, CallError> {
+        self.coordinators.force_delete(set.to_owned(), limit).await
+    }
+
     /// Asks for a checkpoint of `group` in another store, where the group then stays.
     #[doc(hidden)]
     pub async fn move_group(&self, group: String, to: StoreReport, limit: Duration) -> Result<AdminAnswer, CallError> {

@@ -179,6 +179,12 @@ impl Coordinators {
         Result::<AdminAnswer, Failure>::from(reply).map_err(|failure| CallError::Local(failure.to_string()))
     }
 
+    /// [`AdminVerb::Delete`] with [`AdminRequest::force`].
+    pub(crate) async fn force_delete(&self, set: String, limit: Duration) -> Result<AdminAnswer, CallError> {
+        let reply = self.request(AdminRequest { force: true, ..plain(AdminVerb::Delete { set }) }, limit).await?;
+        Result::<AdminAnswer, Failure>::from(reply).map_err(|failure| CallError::Local(failure.to_string()))
+    }
+
     /// The key type of a set. Only the first use of a new set needs a call.
     pub(crate) async fn key_type(&self, set: SetId, limit: Duration) -> Result<KeyType, CallError> {
         let known = || self.lock().key_types.get(&set.0).copied();

@@ -28,6 +28,9 @@ wire! {
         /// With [`AdminVerb::Checkpoint`], which can take no further field: the store that the group moves to with this checkpoint.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub move_to: Option<StoreReport>,
+        /// With [`AdminVerb::Delete`]: do not wait for a final checkpoint. An older coordinator never does.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub force: bool,
         /// With [`AdminVerb::Types`]: reply with [`AdminReply::KeyTypes`]. An older coordinator ignores this, and has only numbers as keys.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub key_types: bool,
@@ -55,6 +58,7 @@ impl AdminRequest {
             deadline_ms: 0,
             verb,
             move_to: None,
+            force: false,
             key_types: false,
             tables: None,
             topics: None,

@@ -86,6 +86,7 @@ fn view() -> NodeReply {
 fn apply() -> AdminRequest {
     AdminRequest {
         move_to: None,
+        force: false,
         key_types: false,
         tables: None,
         topics: None,

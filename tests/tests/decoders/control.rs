@@ -121,6 +121,7 @@ fn admin_requests() -> Vec<AdminRequest> {
     ];
     let request = |verb| AdminRequest {
         move_to: None,
+        force: false,
         key_types: false,
         tables: None,
         topics: None,

@@ -5,6 +5,7 @@
 //! | `requests` | sets join a group; a checkpoint is restored |
 //! | `reports` | what nodes report, and the answers |
 //! | `sweep` | what follows from a record: new epochs, journal streams, the next cut |
+//! | `deletion` | a set's final checkpoint before it is deleted |
 //! | `evacuation` | drains a node that cannot write its journal |
 //! | `moves` | a group moves to another store |
 //! | `published` | the segments of durable topics that await a checkpoint |
@@ -12,6 +13,7 @@
 //! | `status` | what operators are told, and the invariants |
 //! | `scheduler` | the leader's timers; not part of the log |
 
+mod deletion;
 mod evacuation;
 mod moves;
 mod published;
@@ -62,6 +64,8 @@ record! {
         Evacuate { group: String, incarnation: u64 },
         /// An operator moves a group to another store.
         Move { group: String, to: StoreReport },
+        /// An operator deletes a set, after a final checkpoint if it is durable.
+        Delete { set: String },
     }
 }
 
@@ -75,6 +79,7 @@ impl GroupCommand {
             Self::TimedOut { .. } => "checkpoint_timed_out",
             Self::Evacuate { .. } => "evacuate",
             Self::Move { .. } => "move_group",
+            Self::Delete { .. } => "commit_and_delete_set",
         }
     }
 }
@@ -161,6 +166,12 @@ record! {
         /// The segments of its durable topics since the last checkpoint.
         #[serde(default, skip_serializing_if = "Staged::is_empty")]
         staged: Staged,
+        /// The sets that are deleted after their final checkpoint, each with the record that closed it.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        deleting: BTreeMap<u16, u64>,
+        /// How many checkpoints it retains beyond `keep`, from a deletion until the next periodic checkpoint.
+        #[serde(default, skip_serializing_if = "crate::command::is_zero")]
+        spared: u16,
     }
 }
 
@@ -200,7 +211,7 @@ impl Group {
     fn open(&self) -> Vec<u16> {
         let is_own = self.base.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.prefix == self.prefix);
         let serves = is_own && !self.is_recovering() && self.stopping.is_empty() && self.moving_to.is_none();
-        self.base.sets.iter().map(|&(_, set)| set).filter(|_| serves).collect()
+        self.base.sets.iter().map(|&(_, set)| set).filter(|set| serves && !self.deleting.contains_key(set)).collect()
     }
 
     fn is_open_stream(&self, stream: &StreamRef) -> bool {
@@ -265,7 +276,7 @@ impl Group {
 
     fn keep(&self, placement: &Placement) -> usize {
         let of = |set: &SetRecord| set.definition.recovery.keep.unwrap_or(KEEP_DEFAULT);
-        self.records(placement).map(of).max().unwrap_or(KEEP_DEFAULT).into()
+        (self.records(placement).map(of).max().unwrap_or(KEEP_DEFAULT) + self.spared).into()
     }
 
     fn view(&self, name: &str) -> GroupView {
@@ -326,6 +337,9 @@ impl Groups {
     pub(crate) fn checkpoint_due(&mut self, name: &str, after: u64) {
         if let Some(group) = self.by_name.get_mut(name) {
             group.cut_wanted |= group.last_cut == after;
+            if group.deleting.is_empty() && group.last_cut == after {
+                group.spared = 0;
+            }
         }
     }
 

@@ -88,6 +88,7 @@ impl Groups {
         if let Some(group) = self.of_mut(set) {
             group.sets.retain(|&other| other != set.set);
             group.base.sets.retain(|&(_, other)| other != set.set);
+            group.deleting.remove(&set.set);
             group.placement_changed(index);
         }
         self.by_name.retain(|_, group| !group.sets.is_empty());

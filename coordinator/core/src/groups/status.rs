@@ -86,7 +86,9 @@ impl Groups {
 
     pub(crate) fn why_closed(&self, set: &SetRecord, placement: &Placement) -> Option<String> {
         let group = self.of(set).filter(|group| !group.open().contains(&set.set))?;
-        let why = if group.is_recovering() {
+        let why = if group.deleting.contains_key(&set.set) {
+            "it is deleted once its group has taken a final checkpoint"
+        } else if group.is_recovering() {
             "its group is recovering"
         } else if group.moving_to.is_some() {
             "its group is moving to another store"

@@ -35,7 +35,7 @@ impl Placement {
         cx: &mut Context<'_>,
     ) -> Result<Outcome, Refusal> {
         let Some(old) = self.sets.get(set).cloned() else { panic!("C1: set {set} was just found") };
-        if old.state == SetState::Deleting {
+        if old.state == SetState::Deleting || cx.groups.is_deleting(&old) {
             let message = format!("set `{}` is being deleted; apply it again when it is gone", old.name());
             return Err(Refusal::new(RefusalCode::SetDeleting, message));
         }

@@ -5,7 +5,7 @@ use crate::groups::Groups;
 use crate::query::{Liveness, ShardCounts, shard_view};
 use ringfleet_abi::SetId;
 use ringfleet_control::{
-    AdminAnswer, Load, NodeInfo, NodeState, Refusal, RefusalCode, SetInfo, ShardState, ShardView, TypeInfo,
+    AdminAnswer, Load, NodeInfo, NodeState, Refusal, RefusalCode, SetInfo, SetState, ShardState, ShardView, TypeInfo,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,7 +114,7 @@ impl Placement {
         SetInfo {
             set: record.set,
             document,
-            state: record.state,
+            state: if groups.is_deleting(record) { SetState::Deleting } else { record.state },
             pending: counts.pending,
             resident: counts.resident,
             releasing: counts.releasing,

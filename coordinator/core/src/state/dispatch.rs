@@ -97,6 +97,10 @@ impl ClusterState {
 
     /// What follows from a record, whatever its command was.
     fn sweep(&mut self, index: u64) {
+        for set in self.groups.due_deletions(&self.placement, &self.topics) {
+            let deleted = self.with_placement(index, |placement, cx| placement.delete_set(&set, cx));
+            assert!(deleted.is_ok(), "C5: the sets of a group are active");
+        }
         // A commit may close the old build to migrations, and a migration that ends releases its layout.
         self.with_placement(index, Placement::update_rollouts);
         self.with_groups(index, Groups::fence);
@@ -188,6 +192,7 @@ impl ClusterState {
             GroupCommand::Checkpoint { group } => return self.groups.request_checkpoint(index, group),
             GroupCommand::Restore(request) => return self.atomically(|next| next.restore(index, request)),
             GroupCommand::Move { group, to } => return self.groups.begin_move(index, group, to),
+            GroupCommand::Delete { set } => return self.commit_and_delete(index, set),
             GroupCommand::Due { group, after } => self.groups.checkpoint_due(group, *after),
             GroupCommand::TimedOut { group, checkpoint } => self.groups.checkpoint_timed_out(index, group, *checkpoint),
             GroupCommand::Evacuate { group, incarnation } => {
@@ -197,6 +202,16 @@ impl ClusterState {
             }
         }
         Ok(Outcome::Done)
+    }
+
+    fn commit_and_delete(&mut self, index: u64, name: &str) -> Result<Outcome, Refusal> {
+        match self.placement.sets().named(name) {
+            Some(set) if self.groups.has_uncommitted(set, index, &self.placement, &self.topics) => {
+                self.groups.begin_deletion(index, set);
+                Ok(Outcome::Set { set: set.set, change: SetChange::Deleting, index })
+            }
+            _ => self.with_placement(index, |placement, cx| placement.delete_set(name, cx)),
+        }
     }
 
     fn group_reported(&mut self, index: u64, incarnation: u64, group: &str, event: &GroupEvent) {

@@ -18,7 +18,7 @@ use ringfleet_control::tenants::{BorderViews, Scope, TenantInfo, tenant_of};
 use ringfleet_control::topics::{TopicInfo, TopicLog, TopicViews};
 use ringfleet_control::{
     AdminAnswer, ClusterStatus, CoordinatorView, DrainStatus, KeyType, MigrationInfo, MigrationView, NodeInfo,
-    NodeView, Refusal, SetDetail, SetInfo, ShardView, TypeInfo, ViewChange,
+    NodeView, Refusal, SetDetail, SetInfo, SetState, ShardView, TypeInfo, ViewChange,
 };
 
 impl ClusterState {
@@ -296,10 +296,9 @@ impl ClusterState {
         let mut info = self.placement.set_info(record, &self.groups, live);
         self.planning().add_status(std::slice::from_mut(&mut info));
         // Not in lists: those who wait for migrations take a problem there for a failure.
-        info.placement_problem = info
-            .placement_problem
-            .take()
-            .or_else(|| backpressure::reason(record, self.placement.members(), &self.security, live));
+        if info.placement_problem.is_none() && record.state == SetState::Active {
+            info.placement_problem = backpressure::reason(record, self.placement.members(), &self.security, live);
+        }
         Ok(SetDetail {
             info,
             builds: self.placement.build_infos(record),
@@ -351,6 +350,14 @@ impl ClusterState {
     #[must_use]
     pub fn shutdown(&self) -> Shutdown {
         self.groups.shutdown(&self.placement)
+    }
+
+    /// The group of a set, if deleting the set would lose something until a checkpoint commits that began with the record `since` or later.
+    #[must_use]
+    pub fn uncommitted_group(&self, set: &str, since: u64) -> Option<String> {
+        let set =
+            self.set_named(set).filter(|set| self.groups.has_uncommitted(set, since, &self.placement, &self.topics));
+        set?.group().map(str::to_owned)
     }
 
     /// The counts of a group; zero if there is none of this name.

@@ -1,5 +1,6 @@
 //! Recovery groups (C5).
 
+mod deletion;
 mod formats;
 mod histories;
 mod moves;

@@ -73,8 +73,18 @@ pub(super) fn complete(request: &mut AdminRequest) {
 
 /// Checks every part of a request, whichever of them is served.
 pub(super) fn admit(scope: &Scope, request: &mut AdminRequest) -> Admitted {
-    let AdminRequest { operation: _, deadline_ms: _, verb, move_to, key_types: _, tables, topics, security, tenant: _ } =
-        request;
+    let AdminRequest {
+        operation: _,
+        deadline_ms: _,
+        verb,
+        move_to,
+        force: _,
+        key_types: _,
+        tables,
+        topics,
+        security,
+        tenant: _,
+    } = request;
     if move_to.is_some() {
         return for_administrators("move a group to another store");
     }

@@ -6,7 +6,7 @@ use clap::Args;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb};
 use serde::Serialize;
 
-use crate::app::{App, Cluster, unexpected};
+use crate::app::{App, Cluster, call_error, unexpected};
 use crate::error::{CtlError, CtlResult};
 use crate::out;
 
@@ -21,6 +21,9 @@ pub struct DeleteArgs {
     /// Return once the deletion is committed, without waiting for the shards to be released.
     #[arg(long)]
     pub no_wait: bool,
+    /// Skip a durable set's final checkpoint, and lose what it has published since the last one.
+    #[arg(long)]
+    pub force: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -32,28 +35,37 @@ struct Deleted {
 /// Deletes the set with all its actors.
 pub async fn run(app: &App, args: &DeleteArgs) -> CtlResult {
     let cluster = app.cluster()?;
-    delete(&cluster, &args.set, !args.no_wait).await?;
+    delete_with(&cluster, &args.set, !args.no_wait, args.force).await?;
     let deleted = Deleted { name: args.set.clone(), gone: !args.no_wait };
     out::print(app.global.output, &deleted, |d| format!("{} {}\n", d.name, if d.gone { "deleted" } else { "deleting" }))
 }
 
-/// Deletes a set and, if `wait`, waits until it is gone.
+/// Deletes a set and, if `wait`, waits until it is gone. A durable set takes a final checkpoint first.
 pub async fn delete(cluster: &Cluster, set: &str, wait: bool) -> CtlResult {
+    delete_with(cluster, set, wait, false).await
+}
+
+async fn delete_with(cluster: &Cluster, set: &str, wait: bool, force: bool) -> CtlResult {
     let attempt = format!("deleting {set}");
-    match cluster.call(&attempt, AdminVerb::Delete { set: set.to_owned() }).await? {
-        AdminAnswer::Set { .. } => {}
-        other => return Err(unexpected(&attempt, &other)),
-    }
+    let answer = if force {
+        cluster.client.force_delete(set, cluster.time_left()).await.map_err(|error| call_error(&attempt, &error))?
+    } else {
+        cluster.call(&attempt, AdminVerb::Delete { set: set.to_owned() }).await?
+    };
+    let AdminAnswer::Set { set: id, .. } = answer else { return Err(unexpected(&attempt, &answer)) };
     if !wait {
         return Ok(());
     }
-    loop {
-        if cluster.set(&attempt, set).await?.is_none() {
-            return Ok(());
-        }
-        if cluster.time_left() <= POLL {
-            return Err(CtlError::unreachable(attempt, "its shards are still being released; it will be gone later"));
+    while let Some(info) = cluster.set(&attempt, set).await?.filter(|info| info.set == id) {
+        // The last look needs time for its answer.
+        if cluster.time_left() <= 4 * POLL {
+            let why = info.placement_problem.map_or_else(
+                || "its shards are still being released; it will be gone later".to_owned(),
+                |problem| format!("{problem}; wait for that, or skip it with --force"),
+            );
+            return Err(CtlError::unreachable(attempt, why));
         }
         cluster.env.sleep(POLL).await;
     }
+    Ok(())
 }

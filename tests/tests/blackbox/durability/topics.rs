@@ -13,7 +13,7 @@ use ringfleet_client::{Client, Event, KeyType, Session, WhenSlow};
 use ringfleet_link::Role;
 use ringfleet_proto::control::{ActorSet, Durability};
 use ringfleet_tests::bank;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, STEADY_LEASE_MS, TestCluster};
 use serde_json::{Value, json};
 
 use super::traps::{fail_writes, limitable, objects, until_status_says};
@@ -97,6 +97,27 @@ fn sharing(store: &Path) -> impl Fn(&mut LocalConfig) {
         steady(config);
         config.node_args = vec!["--store".to_owned(), store.display().to_string()];
     }
+}
+
+#[test]
+fn deleting_a_set_commits_its_publishes_unless_that_is_forced() {
+    run(async |env| {
+        let cluster = TestCluster::start(&env, BINARY, |config| {
+            small(config);
+            config.lease_ms = Some(STEADY_LEASE_MS);
+        })
+        .await?;
+        declare(&cluster, HOUR_MS, "")?;
+        sell(&cluster.session().await?, 3).await?;
+        printed(&cluster, "delete sales", 0)?;
+        let all = audit(&cluster, &[], 3).await?;
+
+        declare(&cluster, HOUR_MS, "")?;
+        sell(&cluster.session().await?, 1).await?;
+        printed(&cluster, "delete sales --force", 0)?;
+        audit(&cluster, &all, 3).await?;
+        cluster.stop().await
+    });
 }
 
 #[test]

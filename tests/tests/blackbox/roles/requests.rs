@@ -39,6 +39,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
             operation += 1;
             all.push(encode(&AdminRequest {
                 move_to: None,
+                force: false,
                 key_types: false,
                 tables: None,
                 topics: None,

@@ -9,7 +9,7 @@ const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures
 
 impl Fleet {
     /// Two nodes, the journaled set `s` and the topic, after their first checkpoint.
-    fn publishing() -> Self {
+    pub(super) fn publishing() -> Self {
         let mut fleet = Self::of([]).upgraded();
         (1..=2).for_each(|node| fleet.join_reading(node, true));
         fleet.declare();
@@ -26,7 +26,7 @@ impl Fleet {
         self.cluster.plain(CommandBody::Topic(verb))
     }
 
-    fn topic(&self) -> TopicInfo {
+    pub(super) fn topic(&self) -> TopicInfo {
         self.cluster.state.topic_infos().remove(0)
     }
 
@@ -42,7 +42,7 @@ impl Fleet {
         GroupEvent::Published { prefix: group.prefix, recovery, moving_cut: None, segments }
     }
 
-    fn stage(&mut self, node: u32, stamp: u64, messages: u32) {
+    pub(super) fn stage(&mut self, node: u32, stamp: u64, messages: u32) {
         self.tell(self.incarnation(node), self.published(node, stamp, messages));
     }
 
@@ -51,7 +51,7 @@ impl Fleet {
         self.cluster.state.topic_log(TOPIC).unwrap().1.tail.iter().map(|entry| entry.segment.messages).collect()
     }
 
-    fn checkpoint(&mut self) -> CheckpointManifest {
+    pub(super) fn checkpoint(&mut self) -> CheckpointManifest {
         self.ask_for_checkpoint();
         self.finish_cut(0)
     }

@@ -348,7 +348,12 @@ impl History {
     fn change_set(&mut self) -> Option<()> {
         let (set, workers, discard_state) = (self.any_set(), self.rng.below(7) as u32, self.rng.one_in(3));
         let scale = CommandBody::ScaleSet { set: set.clone(), workers, discard_state };
-        let body = if self.rng.one_in(3) { CommandBody::DeleteSet { set } } else { scale };
+        let delete = if self.state().rules() >= Rules::V4 && !self.rng.one_in(3) {
+            CommandBody::Group(GroupCommand::Delete { set })
+        } else {
+            CommandBody::DeleteSet { set }
+        };
+        let body = if self.rng.one_in(3) { delete } else { scale };
         self.request(body);
         None
     }

@@ -60,6 +60,7 @@ commands![
     C::Group(G::TimedOut { .. }),
     C::Group(G::Evacuate { .. }),
     C::Group(G::Move { .. }),
+    C::Group(G::Delete { .. }),
     C::Group(G::Reported { event: E::Uploaded { .. }, .. }),
     C::Group(G::Reported { event: E::Completed { .. }, .. }),
     C::Group(G::Reported { event: E::Failed { .. }, .. }),

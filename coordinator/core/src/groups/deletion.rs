@@ -1,0 +1,56 @@
+//! A durable set is deleted after a final checkpoint, which commits what its clients were told of and what it has published (C5).
+//!
+//! The set is closed to clients and stays active meanwhile, so nodes need not know why.
+
+use super::{Group, Groups};
+use crate::placement::{Placement, SetRecord};
+use crate::topics::Topics;
+use ringfleet_control::Durability;
+
+/// The checkpoints that a deletion causes: the final one, and the first without the set.
+const CHECKPOINTS_PER_DELETION: u16 = 2;
+/// Bounds the checkpoints beyond `keep`, in case deletions follow each other more closely than the group's interval.
+const SPARED_MAX: u16 = 64;
+
+impl Group {
+    /// Whether deleting `set` now would lose something that was acknowledged before the record `since`.
+    fn has_uncommitted(&self, name: &str, set: u16, since: u64, placement: &Placement, topics: &Topics) -> bool {
+        // A recovery has only what is stored. But its replay publishes again, and sends to the sets that stay.
+        let replay_matters = || {
+            let stays = |other: &u16| *other != set && !self.deleting.contains_key(other);
+            self.records(placement).any(|set| set.definition.durability == Durability::Journal)
+                && (topics.has_any_of(name) || self.sets.iter().any(stays))
+        };
+        self.stores(set) && self.committed() < since && (!self.is_recovering() || replay_matters())
+    }
+}
+
+impl Groups {
+    /// Whether a set must wait for a checkpoint that begins with the record `since` or later.
+    pub(crate) fn has_uncommitted(&self, set: &SetRecord, since: u64, placement: &Placement, topics: &Topics) -> bool {
+        let Some((name, group)) = set.group().zip(self.of(set)) else { return false };
+        group.has_uncommitted(name, set.set, since, placement, topics)
+    }
+
+    /// Closes a set and asks for its final checkpoint. A repeat changes nothing.
+    pub(crate) fn begin_deletion(&mut self, index: u64, set: &SetRecord) {
+        if let Some(group) = self.of_mut(set).filter(|group| !group.deleting.contains_key(&set.set)) {
+            group.deleting.insert(set.set, index);
+            group.cut_wanted = true;
+            // Whoever deletes sets in order to restore an older checkpoint must still find it.
+            group.spared = (group.spared + CHECKPOINTS_PER_DELETION).min(SPARED_MAX);
+        }
+    }
+
+    pub(crate) fn is_deleting(&self, set: &SetRecord) -> bool {
+        self.of(set).is_some_and(|group| group.deleting.contains_key(&set.set))
+    }
+
+    /// The names of the closed sets that need wait no longer.
+    pub(crate) fn due_deletions(&self, placement: &Placement, topics: &Topics) -> Vec<String> {
+        let closed = self.by_name.values().flat_map(|group| &group.deleting);
+        let closed = closed.map(|(&set, &since)| (&placement.sets()[set], since));
+        let due = closed.filter(|&(set, since)| !self.has_uncommitted(set, since, placement, topics));
+        due.map(|(set, _)| set.name().to_owned()).collect()
+    }
+}
