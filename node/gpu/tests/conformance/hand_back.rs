@@ -12,8 +12,12 @@ use crate::emulated;
 /// Pushes, and waits until nothing is in flight.
 fn settle(rig: &mut Rig, slots: &[Envelope]) {
     rig.push(slots);
-    let pushed = rig.pushed;
-    rig.counts("rest", |total| total.ingress_done == pushed && total.in_flight() == 0);
+    let (pushed, mut handled) = (rig.pushed, None);
+    // Workers publish their counters at different times, so the sum may balance by chance. A flush then shows progress.
+    while handled.replace(rig.device.total().handled) != handled {
+        rig.commit_routes();
+        rig.counts("rest", |total| total.ingress_done == pushed && total.in_flight() == 0);
+    }
 }
 
 /// Gives one worker `slots`, and tells it to skip them when it has the first `ahead`. Pushes again what it has skipped, and says how
