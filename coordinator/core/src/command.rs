@@ -254,6 +254,7 @@ impl CommandBody {
         };
         has_lineage
             || matches!(self, Self::Placement(PlacementCommand::Upgraded { .. }) | Self::Upkeep(_) | Self::Import(_))
+            || matches!(self, Self::Group(GroupCommand::Delete { .. }))
     }
 
     /// The set that it applies.
@@ -270,7 +271,7 @@ impl CommandBody {
     }
 }
 
-const fn is_zero(number: &u16) -> bool {
+pub(crate) const fn is_zero(number: &u16) -> bool {
     *number == 0
 }
 

@@ -6,7 +6,7 @@ use crate::query::{Liveness, ShardCounts, shard_view};
 use ringfleet_abi::SetId;
 use ringfleet_control::identity::Lineage;
 use ringfleet_control::{
-    AdminAnswer, Load, NodeInfo, NodeState, Refusal, RefusalCode, SetDefinition, SetInfo, ShardState, ShardView,
+    AdminAnswer, Load, NodeInfo, NodeState, Refusal, RefusalCode, SetDefinition, SetInfo, SetState, ShardState, ShardView,
     TypeInfo,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,7 +117,7 @@ impl Placement {
         SetInfo {
             set: record.set,
             document,
-            state: record.state,
+            state: if groups.is_deleting(record) { SetState::Deleting } else { record.state },
             pending: counts.pending,
             resident: counts.resident,
             releasing: counts.releasing,

@@ -1,6 +1,7 @@
 //! Recovery groups (C5).
 
 mod backup;
+mod deletion;
 mod formats;
 mod histories;
 mod moves;
