@@ -123,6 +123,9 @@ RF_FN bool is_of_client(const Shared &s, u32 j) {
     return is_ingress(s, j) && head_of(s, j).from_set == RINGFLEET_SET_CLIENT;
 }
 
+// Whether a message for an actor is a producer's record: RECORD in node/runs/src/record.rs.
+RF_FN bool is_record(u32 from_set, u32 bits) { return from_set == RINGFLEET_SET_CLIENT && bits >> RINGFLEET_FLAGS_SHIFT & RINGFLEET_FLAG_REPLY; }
+
 // Where a message's actor is, or of a hashed set where to look for it.
 struct Home {
     u32 record;  // in units, or NO_RECORD + why there is none
@@ -291,11 +294,11 @@ RF_SLOW u32 probe_message(const Params &p, Shared &s, u32 j, u32 home, u32 first
         s.must_cut = 1;
         return IS_WAITING;
     }
-    if (!recovering || h.from_set != RINGFLEET_SET_CLIENT) return NO_RECORD + RINGFLEET_DEAD_SHARD_FULL;
-    // C3, C5: the journal is sent again from here, and clients are refused until a gate marker comes.
+    if (recovering ? h.from_set != RINGFLEET_SET_CLIENT : !is_record(h.from_set, h.bits)) return NO_RECORD + RINGFLEET_DEAD_SHARD_FULL;
+    // C3, C5: the journal or the producer sends again from here, and clients are refused until a gate marker comes.
     atomicMin(&here.full_from, j);
     s.gates = 1;
-    return NO_RECORD + RINGFLEET_DEAD_OVERLOADED;
+    return NO_RECORD + (recovering ? RINGFLEET_DEAD_OVERLOADED : RINGFLEET_DEAD_SHARD_FULL);
 }
 
 // Every lane resolves its messages, one after the other: keeping what belongs to several at once in registers cost more than it

@@ -109,6 +109,11 @@ RF_SLOW void bury(const Params &p, Shared &s, u32 me, u32 j, u32 dead, u64 failu
     s.record[j] = NONE;
     Envelope m;
     stage_load(s, j, m);
+    if (dead == RINGFLEET_DEAD_SHARD_FULL) {
+        // C4: what stands behind a refused record is sent again, so its refusal must not be final.
+        if (behind_a_refusal(s, j)) dead = RINGFLEET_DEAD_OVERLOADED;
+        else if (is_record(m.from_set, m.bits)) failure = slots_of(m);
+    }
     reject(p, s, me, m, slots_of(m), is_ingress(s, j) ? j - s.in_from[INGRESS] : NONE, dead, failure);
 }
 

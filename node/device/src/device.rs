@@ -13,7 +13,7 @@
 //! **The gate (C3).** After refusing a client's message as `busy` a worker refuses every later client
 //! message of that shard as `busy`, until it finds the shard's gate marker ([`Envelope::gate_marker`]) in its ingress.
 //! Whoever pushes a marker and then the refused messages again, in order, keeps the order of every session. `shard_full` is final,
-//! and closes no gate.
+//! and closes no gate, except for a [producer's record](ringfleet_runs::RECORD). Its verdict then has the record's slots as `fault`.
 //!
 //! **Long messages.** Positions and counters count slots. The driver pushes the slots of a message in order, with nothing else for that
 //! worker between them. The worker waits for all of them, and sends at most one verdict, which names the first.

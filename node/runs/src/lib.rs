@@ -14,6 +14,7 @@ mod columns;
 pub mod image_buffers;
 mod keys;
 mod queue;
+mod record;
 mod run;
 mod sort;
 
@@ -22,5 +23,6 @@ pub use bundle::{Bundle, Destination};
 pub use columns::{BASE_BYTES, Base, Block, Column, Layout, Summary, pack};
 pub use keys::{ShardKeys, Sharding};
 pub use queue::{Part, Queue};
+pub use record::{RECORD, is_record, may_be_records};
 pub use run::{Guard, Run};
 pub use sort::{Rows, Sorter};

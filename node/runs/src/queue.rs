@@ -283,6 +283,16 @@ impl Queue {
         self.plain.truncate(len - self.packed);
     }
 
+    /// Gives the flag [`RECORD`](crate::RECORD) to the tells from slot `from` on. No run may span that slot.
+    pub fn flag_records(&mut self, from: usize) {
+        let (first, mut plain) = (self.front + from as u64, self.len() - from);
+        for entry in self.runs.iter_mut().rev().take_while(|entry| entry.at >= first) {
+            entry.run.flag_records();
+            plain -= entry.run.len();
+        }
+        self.plain.iter_mut().rev().take(plain).for_each(|slot| _ = crate::record::flag(slot));
+    }
+
     /// Expands its runs for good, so that single envelopes can be changed or removed.
     ///
     /// Not for a queue that goes to a device: an envelope that a guard has rejected is not routed to the worker of its run.

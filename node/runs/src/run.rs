@@ -97,6 +97,15 @@ impl Run {
         Self { guard: Some(guard), ..self }
     }
 
+    /// Makes records of its messages, if their block [may be](crate::may_be_records).
+    pub(crate) fn flag_records(&mut self) {
+        let mut base = self.base.envelope();
+        if self.layout.width(Column::Kind) == 0 && crate::record::flag(&mut base) {
+            self.base = Base::of(&base);
+            self.guard = self.guard.map(|guard| Guard { flags: guard.flags.with(crate::RECORD), ..guard });
+        }
+    }
+
     /// Its checks. Every run that goes to a device has them.
     #[inline]
     #[must_use]

@@ -103,20 +103,30 @@ impl Core {
     /// Does not accept a client's message, nor any later one for its shard until a gate marker comes (C3).
     #[cold]
     pub(super) fn refuse(&mut self, envelope: &Envelope, origin: Origin, verdict: Verdict) {
-        if let Some(shard) = self.shard_mut(envelope) {
-            shard.gate_closed = true;
-        }
-        self.has_closed_gate = true;
+        self.close_gate(envelope);
         self.out.counters.refused += slots_of(envelope);
         self.verdict(envelope, origin, verdict, Failure::default());
     }
 
-    /// There is no room for the message's actor. That is final, unless the message is of a journal that is being replayed (C5).
+    fn close_gate(&mut self, envelope: &Envelope) {
+        if let Some(shard) = self.shard_mut(envelope) {
+            shard.gate_closed = true;
+        }
+        self.has_closed_gate = true;
+    }
+
+    /// There is no room for the message's actor. That is final, unless the message is of a journal that is being replayed, or a producer's
+    /// record. Nothing may overtake those (C5).
     #[cold]
     pub(super) fn shard_full(&mut self, envelope: &Envelope, origin: Origin) {
         let is_recovering = self.sets.get(envelope.to_set).is_some_and(|entry| entry.is_recovering);
         if is_recovering && origin != Origin::Ring && envelope.from_client() {
             return self.refuse(envelope, origin, Verdict::Busy);
+        }
+        if origin != Origin::Ring && ringfleet_runs::is_record(envelope) {
+            self.close_gate(envelope);
+            let slots = Failure { fault: slots_of(envelope) as u32, site: 0 };
+            return self.reject(envelope, origin, DeadReason::ShardFull, slots);
         }
         self.reject(envelope, origin, DeadReason::ShardFull, Failure::default());
         if is_recovering {

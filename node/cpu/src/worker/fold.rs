@@ -97,7 +97,7 @@ impl Core {
         let Some(entry) = self.sets.get(envelope.to_set).filter(|entry| !entry.combiners.is_empty()) else {
             return false;
         };
-        // A recovery may refuse a message for lack of room, which must come before all later ones.
+        // A replayed message or a record may be refused for lack of room, which must come before all later ones.
         let may_merge = is_admitted && envelope.flags() == Flags::NONE && !entry.is_recovering;
         let combiner = entry.combiners.iter().find(|(kind, _)| may_merge && *kind == envelope.kind).map(|it| it.1);
         let folds = &mut self.folds;

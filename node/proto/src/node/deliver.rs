@@ -12,6 +12,7 @@
 //!   shard not resident at that epoch     Moved with the epoch and node of the view
 //!   being assigned or opened             Busy
 //!   producer: not its name's holder      ChannelLost(SenderFenced)
+//!   producer: a stamp too far ahead      Busy, and a NACK                   (its position must not pass the record)
 //!   client: backpressure on the set      Busy                               (admission)
 //!   client: gate of the shard closed     Busy                               (a device refused before)
 //!   worker's queue at its bound          Busy
@@ -25,12 +26,12 @@ use ringfleet_abi::{
     DeadLetters, DeadReason, DeviceIndex, Envelope, Flags, Hlc, LostReason, NodeId, SetId, ShardId, Verdict,
     VerdictBody, WorkerIndex,
 };
-use ringfleet_runs::Part;
+use ringfleet_runs::{Part, may_be_records};
 
 use super::NodeProto;
 use super::acks::answer_busy;
 use super::buffers::FrameBytes;
-use super::gatekeeper::Gatekeeper;
+use super::gatekeeper::{Gatekeeper, first_ahead};
 use super::producers::Produced;
 use super::residence::{Placed, Resident, State};
 use super::worker::{QueuedRun, What, WorkerQueue};
@@ -124,6 +125,13 @@ impl NodeProto {
         if produced.is_some_and(|produced| !self.producers.admits(of, &run.header, produced)) {
             return self.lost(source, run, LostReason::SenderFenced);
         }
+        if let (Some(_), Source::Client(session)) = (produced, of)
+            && let Some(record) = first_ahead(run, now.wall_ms)
+        {
+            let record = Envelope { from_set: SetId::CLIENT.0, from_key: u64::from(session.0) << 32, ..record };
+            self.nack(now, &record, FAULT_STAMP_AHEAD);
+            return answer_busy(&mut self.inbound, source, &run.header);
+        }
         let Resident { device, worker, .. } = resident;
         let client = of.is_client();
         let queue = self.residence.queue_mut(device, worker);
@@ -155,7 +163,9 @@ impl NodeProto {
         let repeats = produced.and_then(|produced| self.producers.repeats(shard, produced, unchecked));
         if repeats.is_some() {
             // They are taken out one by one.
-        } else if let Some((block, guard)) = keeper.pass(run, self.durable.is_journaled(shard.set)) {
+        } else if let Some((block, guard)) = keeper.pass(run, self.durable.is_journaled(shard.set))
+            && (produced.is_none() || may_be_records(&block))
+        {
             let shared = self.buffers.share(frame, &block, unchecked..block.rows());
             self.residence.queue_mut(device, worker).push_run(shared.guarded(guard));
             (good, has_asks, unchecked) = (count, run.may_ask(), block.rows());
@@ -219,6 +229,10 @@ impl NodeProto {
         if let Some(session) = session {
             self.durable.journal_accepted(session, &run.header, filter, count, queue.pending_from(pending));
         }
+        // Only now, so that the journal has them without the flag.
+        if produced.is_some() {
+            queue.flag_records(pending);
+        }
         self.ledger.pending_now += u64::from(count);
         self.residence.add_outstanding(slot, u64::from(count));
         if client {
@@ -238,11 +252,13 @@ impl NodeProto {
         self.dead_letters.note(DeadLetters { set, ..DeadLetters::of(envelope, reason, 1) });
         if envelope.from_client() && !envelope.is_continuation() {
             let fault = if reason == DeadReason::StampAhead { FAULT_STAMP_AHEAD } else { 0 };
-            let fault = if is_forbidden { FAULT_NOT_ALLOWED } else { fault };
-            let body = VerdictBody { position: u64::MAX, fault, worker: u16::MAX, kind: envelope.kind };
-            let answer = Envelope::verdict(envelope, Verdict::BadMessage, body, Hlc::from_wall_ms(now.wall_ms));
-            self.reply(&answer);
+            self.nack(now, envelope, if is_forbidden { FAULT_NOT_ALLOWED } else { fault });
         }
+    }
+
+    fn nack(&mut self, now: Now, envelope: &Envelope, fault: u32) {
+        let body = VerdictBody { position: u64::MAX, fault, worker: u16::MAX, kind: envelope.kind };
+        self.reply(&Envelope::verdict(envelope, Verdict::BadMessage, body, Hlc::from_wall_ms(now.wall_ms)));
     }
 
     fn lost(&mut self, source: u32, run: &Run<'_>, reason: LostReason) {

@@ -292,6 +292,14 @@ impl NodeProto {
         if verdict.to_key == 0 {
             return self.durable.dropped_in_recovery(set, self.now);
         }
+        // C5: a producer's record of so many slots has closed the gate. It goes back to its sender, so the position stays before it.
+        if body.fault > 0 {
+            if let Some(queue) = self.residence.queues_mut(device).get_mut(usize::from(body.worker)) {
+                (0..u64::from(body.fault)).for_each(|slot| queue.note_rejected(body.position + slot));
+            }
+            self.ledger.verdicts_out += u64::from(self.reply(verdict));
+            return self.refused(device, body);
+        }
         let queue = self.residence.queues_mut(device).get(usize::from(body.worker));
         if let Some((run, seq)) = queue.and_then(|queue| queue.at(body.position)) {
             self.durable.journal_skip(set, run.filter, seq);

@@ -147,6 +147,13 @@ impl Gatekeeper {
     }
 }
 
+/// The first envelope of a run whose timestamp is too far ahead (C6).
+pub(super) fn first_ahead(run: &Run<'_>, wall_ms: u64) -> Option<Envelope> {
+    let is_alike = run.simple().is_some_and(|block| block.layout.width(Column::Stamp) == 0);
+    let mut envelopes = run.envelopes(0).take(if is_alike { 1 } else { usize::MAX });
+    envelopes.find(|envelope| check_ahead(envelope.stamp(), wall_ms).is_err())
+}
+
 /// Whether the run has all slots of the message that begins at `at`.
 fn is_whole(run: &Run<'_>, at: usize) -> bool {
     let mut slots = run.envelopes(at);

@@ -33,6 +33,7 @@
 //!
 //! Messages from actors pass the gate: the device dead-letters them instead of refusing them. Clients are also refused while any node
 //! asks for backpressure on their set (`flow`). `shard_full` is no such refusal: it ends its message, which is acknowledged but not logged.
+//! Only a producer's record closes the gate that way, and is taken back like a refused message.
 //!
 //! **Limits.** Controls carry no payload, messages have no timers of their own, and different senders are not ordered. Replies are not
 //! retried: a reply whose client does not connect soon (`parked`) is a dead letter, and its ask ends as Unknown at its deadline (C4).

@@ -147,6 +147,11 @@ impl WorkerQueue {
         self.pending.parts(skip..self.pending.len())
     }
 
+    /// Those that wait here behind the first `skip` are a producer's records.
+    pub fn flag_records(&mut self, skip: usize) {
+        self.pending.flag_records(skip);
+    }
+
     /// Copies the runs that wait here out of their frames.
     pub fn release_buffers(&mut self) {
         self.pending.detach();
@@ -284,7 +289,7 @@ impl WorkerQueue {
         Some(done)
     }
 
-    /// The worker has dead-lettered the message at this position as malformed.
+    /// The worker has dead-lettered the slot at this position, as malformed or as part of a record without room.
     pub fn note_rejected(&mut self, position: u64) {
         if (self.done_total..self.pushed_total).contains(&position) {
             self.rejected.insert(position);

@@ -129,3 +129,42 @@ fn a_shard_drops_the_records_that_it_has_applied_and_acknowledges_them_in_their_
     let ledger = &rig.proto.ledger;
     assert_eq!((ledger.client_in, ledger.ingress_done, ledger.taken_back, ledger.pending_now), (9, 5, 4, 0), "C7");
 }
+
+#[test]
+fn a_record_without_room_goes_back_to_its_producer_and_the_journal_has_no_flag() {
+    let (mut rig, worker) = (Rig::journaled(), shard().index.0 % 2);
+    rig.proto.allow_producers("p", true);
+    rig.claim(LINK, SESSION);
+    rig.store_segment();
+    rig.produce(1, &[10, 20, 30, 40]);
+    let pushed = rig.ingress();
+    assert!(pushed.iter().all(ringfleet_runs::is_record));
+    // A GPU's lanes answer in any order.
+    for (position, verdict, fault) in [(3, Verdict::Busy, 0), (2, Verdict::ShardFull, 1)] {
+        let body = VerdictBody { position, fault, worker, kind: pushed[0].kind };
+        rig.proto.handle_egress(at_ms(1), DEVICE, &[Envelope::verdict(&pushed[0], verdict, body, Hlc(1))]);
+    }
+    rig.proto.handle_ingress_done(at_ms(1), DEVICE, WorkerIndex(worker), 4);
+    let records = rig.store_segment();
+    assert_eq!((records[0].last_seq, &records[0].producers), (2, &vec![entry("feed", SESSION.0, 0, &[(3, 21)])]));
+    assert!(records[0].envelopes.iter().map(|it| it.flags()).eq([message().flags(); 2]));
+    assert!(rig.answers(at_ms(1)).iter().any(|it| matches!(it, Answer::Busy { at: 3, certain: true, .. })));
+    assert_eq!((rig.proto.ledger.ingress_done, rig.proto.ledger.taken_back), (3, 1), "C7: it is a dead letter");
+}
+
+#[test]
+fn a_record_from_a_clock_that_is_ahead_is_refused_and_moves_no_position() {
+    let mut rig = Rig::journaled();
+    rig.proto.allow_producers("p", true);
+    rig.claim(LINK, SESSION);
+    rig.store_segment();
+    let mut marks = Marks::begin("feed", 2);
+    marks.extend([10, 20].into_iter().flat_map(|position| mark(3, position)));
+    let ahead = Envelope { hlc: Hlc::from_wall_ms(at_ms(60_000).wall_ms).0, ..message() };
+    for frame in [marks, frame_at(&CLIENT, 1, 1, &[message(), ahead])] {
+        rig.proto.handle_frame(at_ms(1), LINK, Lane::Data, &frame).expect("taken");
+    }
+    assert!(rig.answers(at_ms(1)).iter().any(|it| matches!(it, Answer::Busy { at: 1, .. })));
+    assert!(rig.ingress().is_empty());
+    assert_eq!(rig.proto.producers.entries(shard()), [entry("feed", SESSION.0, 0, &[])]);
+}
