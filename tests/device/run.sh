@@ -89,7 +89,7 @@ command_of() {
     bench-start) command=("$ringfleet" bench start --devices gpu:0) ;;
     bench-ingest) command=("${ingest[@]}") ;;
     bench-ingest-copy) command=(env RINGFLEET_GPU_RUN_READS=copy "${ingest[@]}") ;;
-    test-recovery) command=("${node[@]}" a_killed_device_process) ;;
+    test-recovery) command=("${node[@]}" a_killed_device_process a_full_shard_executes) ;;
     test-conformance) command=("${on_gpu[@]}" conformance:: failures:: --skip conformance::wide --skip conformance::profile) ;;
     test-wide-block) command=(env RINGFLEET_GPU_STEALING=block "${on_gpu[@]}" conformance::wide) ;;
     test-wide) command=("${on_gpu[@]}" conformance::wide) ;;

@@ -721,7 +721,7 @@ impl Driver {
                 replies.expand(&mut envelopes);
                 // C3: a failed tell counts even after its node's lease, because its acknowledgement does.
                 if let Some(peer) = self.peers.get_mut(&incarnation) {
-                    let verdicts = envelopes.iter().filter(|envelope| envelope.is_control());
+                    let verdicts = envelopes.iter().filter(|it| it.is_control() && !self.shared.stop_at_refusal(it));
                     for failed in verdicts.filter_map(|envelope| peer.failed.hear(envelope)) {
                         self.shared
                             .report_failed(&failed, (self.is_extended && version < STREAMS_SINCE).then_some(version));

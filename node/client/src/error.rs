@@ -270,8 +270,8 @@ pub enum RefusedReason {
         /// The version of the connection.
         version: u16,
     },
-    /// The role of the client's certificate does not allow it (C11).
-    #[error("only the operator role may restart actors")]
+    /// The role of the client's certificate does not allow it, or the set is another tenant's (C11).
+    #[error("a granted set's actors may not be read or restarted, and only the operator role may restart actors")]
     NotAllowed,
 }
 

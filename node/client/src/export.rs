@@ -116,8 +116,7 @@ impl Exporting {
     /// `Some(Ok(None))` at the end. A batch may be empty.
     fn take(&mut self) -> Option<Result<Option<StateBatch>, StreamError>> {
         // Nodes would have it retry for ever.
-        if self.set.name.contains('/') {
-            let reason = format!("set {} is granted, which allows messages and no reads", self.set.name);
+        if let Err(reason) = crate::rights::check_own(&self.set.name, "reads") {
             return Some(Err(StreamError::Refused { reason }));
         }
         let Some(part) = self.parts.front_mut() else { return Some(Ok(None)) };

@@ -30,6 +30,8 @@ mod operations;
 mod producer;
 mod recent_texts;
 mod recovery;
+#[doc(hidden)]
+pub mod rights;
 mod send;
 mod service;
 mod session;
@@ -53,6 +55,8 @@ pub use error::{
 pub use export::{Export, StateBatch};
 pub use key_texts::KeyError;
 pub use operations::ActorState;
+#[doc(hidden)]
+pub use producer::Note;
 pub use producer::{PartitionInfo, Producer, ProducerError, ProducerInfo, Record};
 pub use recovery::Recovered;
 pub use ringfleet_abi::operation::Failure;

@@ -74,6 +74,7 @@ fn full_seeds_records_of_producers_take_effect_once_through_takeovers_moves_and_
         let reports = [2, 3, 4].map(|seed| run(&plan(scenario, seed, 30)).expect("no trace is written"));
         reports.iter().for_each(assert_recovers);
         assert!(reports.iter().all(|report| report.ops.contains_key("producers audited")));
+        assert!(reports.iter().any(|report| report.ops.contains_key("producers refused")));
         // A rollback that meets a takeover needs no rewind.
         assert!(reports.iter().any(|report| report.ops.contains_key(event)), "{:?}", reports[0].ops);
     }

@@ -5,6 +5,8 @@
 mod apps;
 #[path = "../../../node/gpu/tests/common/emulated.rs"]
 mod emulated;
+#[path = "../blackbox/durability/full_shards.rs"]
+mod full_shards;
 mod moves;
 mod pipeline;
 mod recovery;

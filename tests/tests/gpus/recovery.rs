@@ -64,3 +64,22 @@ fn a_killed_device_process_loses_no_acknowledged_deposit() {
 fn full_durability_on_an_emulated_gpu() {
     emulated::run(1, module_path!(), &["a_killed_device_process_loses_no_acknowledged_deposit"]);
 }
+
+#[test]
+#[ignore = "needs a GPU"]
+fn a_full_shard_executes_nothing_behind_a_refused_record() {
+    run(async |env| {
+        let cluster = TestCluster::start(&env, binary(), |config| {
+            (config.coordinators, config.nodes, config.devices) = (1, 1, vec!["gpu:0".to_owned()]);
+        })
+        .await?;
+        part(&cluster, "producing", crate::full_shards::check(&cluster)).await?;
+        cluster.stop().await
+    });
+}
+
+#[test]
+#[ignore = "full tier: durability"]
+fn full_durability_producers_meet_a_full_shard_on_an_emulated_gpu() {
+    emulated::run(1, module_path!(), &["a_full_shard_executes_nothing_behind_a_refused_record"]);
+}

@@ -10,6 +10,7 @@ use ringfleet_env::Instant;
 use tokio::sync::mpsc;
 
 use super::dead_letters::{DeadLetters, Letter};
+use super::deliveries::Deliveries;
 use super::position;
 use super::reader::Batch;
 use crate::failure::{Failure, Outcome};
@@ -29,6 +30,7 @@ pub(super) struct Feed<'a> {
     dead_letters: Option<Arc<DeadLetters>>,
     /// For each partition, the offset below which nothing will be read again.
     durable: &'a RefCell<BTreeMap<u32, i64>>,
+    deliveries: &'a mut Deliveries,
     looked: Instant,
     /// The count of acknowledgements, and when it last rose or none was due.
     acked: (u64, Instant),
@@ -42,9 +44,10 @@ impl<'a> Feed<'a> {
         kind: u16,
         dead_letters: Option<DeadLetters>,
         durable: &'a RefCell<BTreeMap<u32, i64>>,
+        deliveries: &'a mut Deliveries,
     ) -> Self {
         let (dead_letters, now) = (dead_letters.map(Arc::new), context.env.now());
-        Self { context, producer, kind, dead_letters, durable, looked: now, acked: (0, now), refused: 0 }
+        Self { context, producer, kind, dead_letters, durable, deliveries, looked: now, acked: (0, now), refused: 0 }
     }
 
     /// Returns `Ok` only when the process stops.
@@ -94,6 +97,7 @@ impl<'a> Feed<'a> {
         }
         for (&partition, &next) in &batch.next {
             self.producer.advance(partition, position::of(next, 0))?;
+            self.deliveries.reach(partition, position::of(next, 0));
         }
         self.context.monitor.skipped.add(batch.tombstones);
         Ok(())
@@ -122,9 +126,9 @@ impl<'a> Feed<'a> {
             let sending = env.timeout_at(deadline, self.producer.send(run[0].0, &records[sent..][..run.len()]));
             let Ok(taken) = monitor.blocked_on("the cluster", sending).await else { break };
             taken?;
+            self.deliveries.send(run);
             sent += run.len();
         }
-        monitor.delivered.add(sent as u64);
         Ok(sent)
     }
 
@@ -157,6 +161,7 @@ impl<'a> Feed<'a> {
             *offset = self.producer.durable_position(partition).map_or(0, position::offset).max(*offset);
         }
         let counters = self.producer.counters();
+        self.context.monitor.delivered.add(self.deliveries.take_new(counters.outstanding()));
         if counters.acked != self.acked.0 || counters.outstanding() == 0 {
             self.acked = (counters.acked, now);
         }

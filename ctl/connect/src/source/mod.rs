@@ -8,6 +8,7 @@
 
 mod dead_letters;
 mod decode;
+mod deliveries;
 mod feed;
 mod position;
 mod probe;
@@ -24,6 +25,7 @@ use ringfleet_config::by_name::NamedSet;
 
 use self::dead_letters::DeadLetters;
 use self::decode::Decoder;
+use self::deliveries::Deliveries;
 use self::feed::Feed;
 use self::probe::{Extents, Probe};
 use crate::failure::{Failure, Outcome};
@@ -39,10 +41,16 @@ const TOPIC_BYTES_MAX: usize = 80;
 pub(crate) async fn run(context: &Context<'_>, spec: &Source) -> Outcome {
     // It outlives the attempts: to open the name again would take it back from a newer process.
     let mut held = None;
-    context.keep_trying(async || attempt(context, spec, &mut held).await).await
+    let mut deliveries = Deliveries::default();
+    context.keep_trying(async || attempt(context, spec, &mut held, &mut deliveries).await).await
 }
 
-async fn attempt(context: &Context<'_>, spec: &Source, held: &mut Option<Producer>) -> Outcome {
+async fn attempt(
+    context: &Context<'_>,
+    spec: &Source,
+    held: &mut Option<Producer>,
+    deliveries: &mut Deliveries,
+) -> Outcome {
     let settings = Arc::new(Settings::read(context, &spec.kafka)?);
     let probe = Arc::new(Probe::new(&settings, spec.partitions.clone())?);
     // A process that cannot reach Kafka must not fence one that can.
@@ -64,8 +72,9 @@ async fn attempt(context: &Context<'_>, spec: &Source, held: &mut Option<Produce
     if !context.monitor.is_failing() {
         context.monitor.works();
     }
+    deliveries.start(producer.set(), &starts);
     let durable = RefCell::new(starts);
-    let feed = Feed::new(context, producer, kind, dead_letters, &durable);
+    let feed = Feed::new(context, producer, kind, dead_letters, &durable, deliveries);
     tokio::select! {
         fed = feed.run(batches) => fed,
         failure = watch(context, &probe, extents, &durable) => Err(failure),
@@ -185,9 +194,10 @@ async fn watch(
 impl From<ProducerError> for Failure {
     fn from(error: ProducerError) -> Self {
         match error {
-            ProducerError::Rewind { .. } | ProducerError::Unavailable { .. } | ProducerError::NoSuchSet { .. } => {
-                Self::transient("sending to the cluster", error)
-            }
+            ProducerError::Rewind { .. }
+            | ProducerError::Full { .. }
+            | ProducerError::Unavailable { .. }
+            | ProducerError::NoSuchSet { .. } => Self::transient("sending to the cluster", error),
             _ => Self::fatal("sending to the cluster", error),
         }
     }

@@ -1,5 +1,7 @@
 //! Why a call of a producer fails.
 
+use ringfleet_abi::ActorKey;
+
 use crate::error::CallError;
 
 /// Why a [`Producer`](super::Producer) cannot be opened, or cannot go on.
@@ -15,11 +17,18 @@ pub enum ProducerError {
     #[error("the producer must rewind: {reason}")]
     #[non_exhaustive]
     Rewind { reason: String },
-    /// The cluster did not answer in time, for this `reason`. The call may be repeated.
+    /// The `set` has no room for the actor `key`. Its record has not taken effect, nor has a later one of its shard.
+    /// Make room, and call [`Producer::rewind`](super::Producer::rewind).
+    #[error(
+        "set {set} has no room for another actor (shard_full); raise its spec.max_actors, or the nodes' --actors-per-shard or memory for actors"
+    )]
+    #[non_exhaustive]
+    Full { set: String, key: ActorKey },
+    /// The cluster did not answer in time, or this machine's clock is ahead of it: see the `reason`. The call may be repeated.
     #[error("{reason}")]
     #[non_exhaustive]
     Unavailable { reason: String },
-    /// The set is volatile, the cluster has older nodes, or the coordinators refuse this client: the `reason` says which.
+    /// The set is volatile, the cluster has older nodes, or this client lacks a right: the `reason` says which.
     #[error("{reason}")]
     #[non_exhaustive]
     Unsupported { reason: String },

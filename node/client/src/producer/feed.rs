@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::{MutexGuard, PoisonError};
 
-use ringfleet_abi::{Epoch, SetId};
+use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
+use ringfleet_abi::{Envelope, Epoch, SetId, Verdict};
 use ringfleet_env::Instant;
 use ringfleet_proto::control::Directory;
 use ringfleet_proto::control::durability::GroupView;
@@ -129,6 +130,24 @@ impl Shared {
         self.end(&reason);
         self.lock().has_unflushed_tells = false;
         self.work.notify_one();
+    }
+
+    /// Stops a producer if this is the NACK of a record that its shard has given back. Returns whether it is.
+    pub(crate) fn stop_at_refusal(&self, nack: &Envelope) -> bool {
+        let error = match self.feed.get().and_then(|_| nack.as_verdict()) {
+            // Without the fault it is of an older node, whose position has passed the record.
+            Some((Verdict::ShardFull, body)) if body.fault > 0 => {
+                let actor = self.asked(nack.from());
+                ProducerError::Full { set: actor.set, key: actor.key }
+            }
+            Some((Verdict::BadMessage, body)) if body.fault == FAULT_STAMP_AHEAD => {
+                let reason = "a node refuses records because this machine's clock is ahead of its own (stamp_ahead)";
+                ProducerError::Unavailable { reason: reason.to_owned() }
+            }
+            _ => return false,
+        };
+        self.stop_producer(error);
+        true
     }
 
     pub(super) fn check_producer(&self) -> Result<(), ProducerError> {

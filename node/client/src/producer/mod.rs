@@ -10,6 +10,7 @@
 mod error;
 pub(crate) mod feed;
 mod names;
+mod note;
 mod progress;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use ringfleet_proto::wire::producers::mark;
 pub use self::error::ProducerError;
 use self::names::Claim;
 pub use self::names::{PartitionInfo, ProducerInfo};
+pub use self::note::Note;
 use crate::client::Client;
 use crate::columns::{SORTED_MAX, encode};
 use crate::error::FailedTell;
@@ -59,6 +61,8 @@ impl<'a> Record<'a> {
 #[derive(Debug, Default)]
 struct Partition {
     resume: Option<u64>,
+    /// No shard has applied a record from here on.
+    end: u64,
     /// The lowest position that may still be sent.
     next: u64,
     /// By shard: below it, earlier sessions have applied that shard's records. Empty for a new partition.
@@ -90,7 +94,8 @@ fn partitions_of(claim: &mut Claim) -> BTreeMap<u32, Partition> {
     let entries = std::mem::take(&mut claim.entries);
     let partition = |info: &PartitionInfo| {
         let applied = entries.iter().map(|it| it.positions.get(&info.partition).copied().unwrap_or(0)).collect();
-        (info.partition, Partition { resume: info.resume_position, next: info.resume_position.unwrap_or(0), applied })
+        let (resume, end) = (info.resume_position, info.end_position);
+        (info.partition, Partition { resume, end, next: resume.unwrap_or(0), applied })
     };
     claim.partitions.iter().map(partition).collect()
 }
@@ -115,6 +120,12 @@ impl Producer {
     #[must_use]
     pub fn resume_position(&self, partition: u32) -> Option<u64> {
         self.partitions.get(&partition)?.resume
+    }
+
+    /// No record from this position on was applied then. Some between the resume position and this one were.
+    #[must_use]
+    pub fn end_position(&self, partition: u32) -> u64 {
+        self.partitions.get(&partition).map_or(0, |partition| partition.end)
     }
 
     /// The partitions that the set knew then, or that have been used since, in ascending order.
@@ -190,7 +201,7 @@ impl Producer {
     /// Waits until everything that was sent or [advanced](Producer::advance) is durable. It asks a `snapshot` set for a checkpoint.
     ///
     /// # Errors
-    /// [`ProducerError::Rewind`] or [`ProducerError::Fenced`].
+    /// As [`Producer::check`].
     pub async fn flush(&self) -> Result<(), ProducerError> {
         self.claim.session.shared.wait_until_durable(&self.claim.wake).await
     }
@@ -198,7 +209,7 @@ impl Producer {
     /// Whether the producer may go on. Call it now and then while the source is idle, because a rollback needs earlier records again.
     ///
     /// # Errors
-    /// [`ProducerError::Rewind`] or [`ProducerError::Fenced`].
+    /// [`ProducerError::Rewind`], [`ProducerError::Full`], [`ProducerError::Fenced`], or [`ProducerError::Unavailable`] for a wrong clock.
     pub fn check(&self) -> Result<(), ProducerError> {
         self.claim.session.shared.check_producer()
     }
@@ -256,7 +267,7 @@ impl Producer {
         self.claim.session.counters()
     }
 
-    /// The next record since then that became a dead letter. It counts as applied.
+    /// The next record since then that became a dead letter, because its handler failed or it is malformed. It counts as applied.
     #[must_use]
     pub fn poll_failed(&self) -> Option<FailedTell> {
         self.claim.session.poll_failed()

@@ -1,6 +1,6 @@
 //! Opens, lists and forgets the names of a set's producers. Each shard keeps its own entry, so each of these asks all shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,10 +11,12 @@ use ringfleet_proto::wire::producers::{Response, Status, Verb};
 use tokio::sync::Notify;
 
 use super::feed::{Channel, Feed, last_recovery};
+use super::note::name_of_note;
 use super::progress::{self, Progress};
 use super::{Producer, ProducerError};
 use crate::client::Client;
 use crate::error::TellError;
+use crate::rights;
 use crate::session::{Session, SetRoute};
 
 /// The pause before a call starts over, after a rollback has met it.
@@ -65,6 +67,7 @@ pub(super) struct Claim {
     pub(super) session: Session,
     pub(super) route: SetRoute,
     pub(super) token: u32,
+    pub(super) era: u32,
     /// By shard.
     pub(super) entries: Vec<Entry>,
     pub(super) partitions: Vec<PartitionInfo>,
@@ -86,9 +89,9 @@ impl Claim {
         feed.progress.sent = resumed.clone();
         feed.progress.confirm(resumed, cut);
         drop(feed);
-        let (token, wake) = (claim.holder.token, Arc::new(Notify::new()));
+        let (token, era, wake) = (claim.holder.token, claim.era, Arc::new(Notify::new()));
         let task = shared.env.spawn("client producer", progress::run(shared.clone(), claim, wake.clone()));
-        Self { session, route, token, entries, partitions, wake, _task: Mutex::new(task.abort_on_drop()) }
+        Self { session, route, token, era, entries, partitions, wake, _task: Mutex::new(task.abort_on_drop()) }
     }
 }
 
@@ -154,7 +157,10 @@ impl Client {
                 let partitions = partitions(&entries, route.shards.into());
                 (!newest.is_forgotten).then_some(ProducerInfo { name, session: newest.holder.session, partitions })
             };
-            Ok(list(&session).await?.into_iter().filter_map(info).collect())
+            let mut all: Vec<_> = list(&session).await?.into_iter().filter_map(info).collect();
+            let notes: BTreeSet<String> = all.iter().map(|producer| name_of_note(&producer.name)).collect();
+            all.retain(|producer| !notes.contains(&producer.name));
+            Ok(all)
         };
         self.until_done(set, limit, attempt).await
     }
@@ -165,6 +171,12 @@ impl Client {
     /// [`ProducerError`]. After [`ProducerError::Unavailable`] the name may or may not be forgotten, but never in part.
     pub async fn forget_producer(&self, set: &str, name: &str, limit: Duration) -> Result<bool, ProducerError> {
         check_name(name)?;
+        let was_known = self.forget_name(set, name, limit).await?;
+        self.forget_name(set, &name_of_note(name), limit).await?;
+        Ok(was_known)
+    }
+
+    async fn forget_name(&self, set: &str, name: &str, limit: Duration) -> Result<bool, ProducerError> {
         let attempt = || async move {
             let (session, route) = self.producer_session(set, name, limit).await?;
             let Some(entries) = list(&session).await?.remove(name) else { return Ok(false) };
@@ -219,13 +231,17 @@ impl Client {
         limit: Duration,
     ) -> Result<(Session, SetRoute), ProducerError> {
         let session = self.session(limit).await.map_err(|error| ProducerError::of_call(&error))?;
-        let no_such_set = || ProducerError::NoSuchSet { set: set.to_owned() };
+        let no_such_set = || match rights::missing_for(self, set) {
+            Some(_) => ProducerError::Unsupported { reason: rights::no_set(self, set) },
+            None => ProducerError::NoSuchSet { set: set.to_owned() },
+        };
         let id = session.set(set).await.map_err(|error| match error {
             TellError::NoSuchSet { .. } => no_such_set(),
             other => ProducerError::Unavailable { reason: other.to_string() },
         })?;
         let directory = session.directory();
         let view = directory.sets.iter().find(|view| view.set == id.0 && view.name == set).ok_or_else(no_such_set)?;
+        rights::check_own(set, "producers").map_err(|reason| ProducerError::Unsupported { reason })?;
         if view.durability == Durability::Volatile {
             let reason = format!("set {set} is volatile; a producer needs spec.durability `snapshot` or `journal`");
             return Err(ProducerError::Unsupported { reason });

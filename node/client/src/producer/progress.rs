@@ -83,6 +83,20 @@ impl Shared {
         self.with_progress(|progress, _| progress.durable.get(&partition).copied())
     }
 
+    /// Waits until every shard has the positions that were sent. `wake` is that of [`run`].
+    pub(super) async fn wait_until_confirmed(&self, wake: &Notify) -> Result<(), ProducerError> {
+        wake.notify_one();
+        loop {
+            let mut progress = std::pin::pin!(self.progress.notified());
+            progress.as_mut().enable();
+            self.check_producer()?;
+            if self.feed().progress.unconfirmed().is_empty() {
+                return Ok(());
+            }
+            progress.await;
+        }
+    }
+
     /// Waits until the claim and all that was sent are durable. `wake` is that of [`run`].
     pub(super) async fn wait_until_durable(&self, wake: &Notify) -> Result<(), ProducerError> {
         let mut ask_at = self.env.now();

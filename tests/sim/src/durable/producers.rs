@@ -10,7 +10,7 @@ use ringfleet_abi::hash::mix64;
 use ringfleet_actor::Message;
 use ringfleet_actor::prelude::*;
 use ringfleet_client::{Client, Producer, ProducerError, Record, Session};
-use ringfleet_proto::control::{ActorSet, AdminVerb, PlacementPolicy};
+use ringfleet_proto::control::{ActorSet, PlacementPolicy, SetDefinition};
 
 use super::work::{SETTLE_TIMEOUT, policy};
 use crate::checks::Violation;
@@ -25,6 +25,8 @@ const KEYS: [u64; 2] = [7, 1];
 /// Positions are this far apart.
 const STRIDE: u64 = 3;
 const STEP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The first client that has fed for its share of this time lifts the limit on the tallies.
+const FULL_MS_MAX: u64 = 20_000;
 const PAUSE: Duration = Duration::from_millis(30);
 
 /// A record.
@@ -86,13 +88,18 @@ impl Tally {
     }
 }
 
-/// Applies the tallies' set to the group of the workload.
+/// Applies the tallies' set to the group of the workload, with room for only one actor in each shard.
 pub async fn apply_tallies(cluster: Arc<Cluster>, client: Client) {
+    apply(&cluster, &client, Some(SHARDS.into())).await;
+}
+
+async fn apply(cluster: &Cluster, client: &Client, max_actors: Option<u64>) {
     let mut document = ActorSet::new(SET, Tally::NAME);
     (document.spec.shards, document.spec.durability) = (SHARDS, cluster.scenario.durability);
     let mut wanted = PlacementPolicy::default();
     wanted.recovery = policy();
-    while client.call(AdminVerb::apply(document.clone(), wanted.clone()), STEP_TIMEOUT).await.is_err() {
+    let set = SetDefinition { max_actors, ..SetDefinition::from_parts(document, wanted) };
+    while client.call(set.clone().into_request(), STEP_TIMEOUT).await.is_err() {
         client.env().sleep(PAUSE).await;
     }
 }
@@ -164,7 +171,10 @@ impl Feeder<'_> {
             *most = reader.producer.durable_position(partition).unwrap_or(0).max(*most);
         }
         let mut outcome = self.send(&mut reader, ends).await;
-        if let Err(ProducerError::Rewind { .. }) = outcome {
+        if let Err(ProducerError::Full { .. }) = outcome {
+            self.cluster.counts.op("producers refused");
+        }
+        if let Err(ProducerError::Rewind { .. } | ProducerError::Full { .. }) = outcome {
             outcome = reader.producer.rewind(STEP_TIMEOUT).await;
             if outcome.is_ok() {
                 self.cluster.counts.op("producers rewound");
@@ -213,7 +223,11 @@ impl Feeder<'_> {
         let (env, mut ends, mut durable) = (self.client.env(), [1; 2], [0; 2]);
         let mut holder = Reader::new(self.take_over(&mut None, &mut ends).await?);
         let (mut old, mut deadline) = (None, None);
+        let mut full_until = Some(env.now() + Duration::from_millis(rng.below(FULL_MS_MAX)));
         loop {
+            if full_until.take_if(|until| *until < env.now() || !self.cluster.is_working()).is_some() {
+                apply(self.cluster, self.client, None).await;
+            }
             if self.cluster.is_working() {
                 ends = [ends[0] + rng.below(60), ends[1] + rng.below(3)];
                 if rng.chance(20_000) {

@@ -117,3 +117,23 @@ fn records_that_expired_unread_stop_the_source_unless_it_may_skip_them() {
         Ok(())
     });
 }
+
+#[test]
+#[ignore = "full tier: pipeline"]
+fn a_source_waits_at_a_full_shard_and_goes_on_when_the_limit_is_raised() {
+    run(async |env| {
+        let counters = |max_actors: u32| set("counter", &format!("durability: journal, max_actors: {max_actors}"));
+        let (rig, broker) = (Rig::start(&env, &counters(150), |_| {}).await?, Broker::start(&env)?);
+        let (topic, dead) = (broker.topic("adds", 2).await?, broker.topic("dead", 1).await?);
+        (0..600).try_for_each(|key| broker.send(&topic, key % 2, &key.to_string(), ONE))?;
+        broker.flush()?;
+        let process = rig.connect(&into_counter(&broker, &topic, &format!("dead_letter_topic: {dead}")))?;
+        let waiting = process.reports("in", "retrying", "raise its spec.max_actors").await?;
+        ensure!(waiting["delivered"].as_u64() <= Some(150) && waiting["lag"].as_u64() >= Some(450), "{waiting}");
+        std::fs::write(rig.path("sets.yaml"), counters(4000))?;
+        rig.ctl("--deadline 60s apply -f sets.yaml")?;
+        ensure!(process.caught_up("in", 600).await?["dead_letters"] == 0);
+        ensure!(rig.counted(&Vec::from_iter(0..600)).await? == (600, 600));
+        process.terminate().await.map(drop)
+    });
+}

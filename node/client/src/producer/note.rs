@@ -1,0 +1,82 @@
+//! A few bytes that a producer keeps beside its positions.
+//!
+//! They are stored as the positions of a second name, so they need no format of their own and older clients are not disturbed.
+//! A position can only rise, so each has the number of the write in its upper half. One request raises all of them, and a shard applies it whole.
+
+use std::time::Duration;
+
+use ringfleet_abi::hash::fnv1a64;
+
+use super::names::Claim;
+use super::{Producer, ProducerError};
+
+const PREFIX: &str = "note:";
+
+/// The name under which a producer's note is stored.
+pub(super) fn name_of_note(producer: &str) -> String {
+    format!("{PREFIX}{:016x}", fnv1a64(producer.as_bytes()))
+}
+
+/// Three words that belong to a producer's name until it is forgotten.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Note {
+    claim: Claim,
+    /// The producer's. It tells a note that an older client has left behind when it forgot the name.
+    era: u32,
+    writes: u64,
+    words: Option<[u32; 3]>,
+}
+
+impl Producer {
+    /// Opens its note, which takes one more of the set's names. Open it again after a rewind.
+    ///
+    /// # Errors
+    /// [`ProducerError`].
+    #[doc(hidden)]
+    pub async fn note(&self, limit: Duration) -> Result<Note, ProducerError> {
+        let name = self.claim.session.shared.feed().name.clone();
+        let claimed = self.client.claim(&self.set_name, &name_of_note(&name), Some(self.claim.token), limit).await;
+        let claim = claimed.map_err(|error| match error {
+            ProducerError::Fenced { .. } => ProducerError::Fenced { name },
+            other => other,
+        })?;
+        let ends: Vec<u64> = claim.partitions.iter().map(|it| it.end_position).collect();
+        let words = match ends[..] {
+            [era, a, b, c] if era as u32 == self.claim.era => Some([a, b, c].map(|end| end as u32)),
+            _ => None,
+        };
+        Ok(Note { claim, era: self.claim.era, writes: ends.first().map_or(0, |end| end >> 32), words })
+    }
+}
+
+impl Note {
+    /// The last words that have reached any shard.
+    #[must_use]
+    pub fn read(&self) -> Option<[u32; 3]> {
+        self.words
+    }
+
+    /// Returns when every shard has the words. No crash then leaves a later record applied without them.
+    ///
+    /// # Errors
+    /// [`ProducerError`].
+    pub async fn write(&mut self, words: [u32; 3]) -> Result<(), ProducerError> {
+        if self.writes + 1 >= u64::from(u32::MAX) {
+            return Err(ProducerError::Limit { reason: "the producer's note has been written too often".to_owned() });
+        }
+        (self.writes, self.words) = (self.writes + 1, Some(words));
+        let shared = &self.claim.session.shared;
+        let positions = [self.era].into_iter().chain(words).map(|word| self.writes << 32 | u64::from(word));
+        shared.feed().progress.sent.extend((0..).zip(positions));
+        shared.wait_until_confirmed(&self.claim.wake).await
+    }
+
+    /// As [`Producer::check`].
+    ///
+    /// # Errors
+    /// [`ProducerError::Rewind`] or [`ProducerError::Fenced`].
+    pub fn check(&self) -> Result<(), ProducerError> {
+        self.claim.session.shared.check_producer()
+    }
+}
