@@ -90,7 +90,10 @@ impl Loader {
         if self.reader.is_none() && self.opened < self.files.len() {
             self.opened += 1;
             let input = Input::open(&self.files[self.opened - 1]);
-            let reader = input.and_then(|input| Reader::open(input, self.encoder.columns(), &self.options));
+            // An earlier file cannot grow without shifting the rows behind it.
+            let whole_lines = self.options.whole_lines && self.opened == self.files.len();
+            let options = Options { whole_lines, ..self.options.clone() };
+            let reader = input.and_then(|input| Reader::open(input, self.encoder.columns(), &options));
             self.reader = Some(reader.map_err(|error| self.locate(error))?);
         }
         Ok(self.reader.is_some())

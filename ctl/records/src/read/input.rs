@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use encoding_rs::Encoding;
 use encoding_rs_io::DecodeReaderBytesBuilder;
@@ -12,6 +12,7 @@ use flate2::read::MultiGzDecoder;
 
 use super::Options;
 use super::lines::Lines;
+use super::whole_lines::WholeLines;
 use crate::Format;
 use crate::error::{Error, ErrorKind, excerpt};
 
@@ -47,6 +48,8 @@ pub struct Input {
 pub(super) struct Progress {
     read_bytes: Arc<AtomicU64>,
     total_bytes: Option<u64>,
+    /// Whether an unfinished last line was left out, and that has not been reported.
+    pub held_back: Arc<AtomicBool>,
 }
 
 /// What [`Input::sniff`] finds.
@@ -114,6 +117,10 @@ impl Input {
             return Err(Error::new(ErrorKind::Format, "this build lacks the `parquet` feature"));
         }
         let mut text = decode(stream, options)?;
+        if options.whole_lines {
+            let lines = WholeLines::new(text, options.row_bytes_max, self.progress.held_back);
+            text = BufReader::with_capacity(BUFFER_BYTES, Box::new(lines));
+        }
         let is_json = match options.format {
             Some(format) => format == Format::JsonLines,
             None => match (text.fill_buf()?.trim_ascii_start(), self.named_format) {

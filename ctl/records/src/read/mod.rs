@@ -11,9 +11,11 @@ mod lines;
 #[cfg(feature = "parquet")]
 mod parquet;
 mod text;
+mod whole_lines;
 
 use std::borrow::Cow;
 use std::fmt;
+use std::sync::atomic::Ordering;
 
 use self::input::{Content, Progress};
 pub use self::input::{Input, Sniffed};
@@ -88,6 +90,8 @@ pub struct Options {
     pub short_rows: bool,
     /// The rows' positions matter, so a blank CSV row between others is a warning, or an error if the file has one column.
     pub positional: bool,
+    /// Leave out a last line that has no line break, because its writer may not have finished it.
+    pub whole_lines: bool,
     /// The longest line or CSV row.
     pub row_bytes_max: usize,
 }
@@ -101,6 +105,7 @@ impl Default for Options {
             verbatim: false,
             short_rows: false,
             positional: false,
+            whole_lines: false,
             row_bytes_max: 16 << 20,
         }
     }
@@ -168,7 +173,11 @@ impl Reader {
 
     /// What was valid but may not be what the user meant, since the last call.
     pub fn take_warnings(&mut self) -> Vec<String> {
-        std::mem::take(self.table.warnings())
+        let mut warnings = std::mem::take(self.table.warnings());
+        if self.progress.held_back.swap(false, Ordering::Relaxed) {
+            warnings.push("the last line is held back, because it has no line break yet".to_owned());
+        }
+        warnings
     }
 
     /// Where the current row is.

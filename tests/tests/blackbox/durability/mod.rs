@@ -3,11 +3,13 @@
 mod bulk;
 mod commands;
 mod encryption;
+mod full_shards;
 mod kills;
 mod methods;
 mod minio;
 mod producers;
 mod provenance;
+mod refused_input;
 mod room;
 mod s3_settings;
 mod shutdown;

@@ -6,6 +6,7 @@
 mod parse;
 mod resume;
 mod send;
+mod taken;
 
 use std::path::PathBuf;
 
@@ -64,6 +65,9 @@ pub struct LoadArgs {
     /// Load each row exactly once: a durable set keeps the progress under this name, and the same command continues from there.
     #[arg(long, value_name = "NAME", conflicts_with = "skip")]
     producer: Option<String>,
+    /// Hold back a last line that has no line break, for a file that is still being written.
+    #[arg(long)]
+    whole_lines: bool,
     /// Send nothing: check every row and print it as JSON.
     #[arg(long)]
     dry_run: bool,
@@ -112,7 +116,7 @@ async fn load(app: &App, args: &LoadArgs) -> CtlResult {
     let (rows, earlier_rows) = if let Some(name) = &args.producer {
         let opened = cluster.client.producer(&args.set, name, timeout).await;
         let producer = opened.map_err(|error| explain(&format!("opening producer {name}"), &error))?;
-        let start = |loaded| Source::new(args, &keys, &layout)?.after(loaded).start();
+        let start = |taken| Source::new(args, &keys, &layout)?.after(taken).start();
         let load = resume::Resumable { env, args, name, producer, kind, timeout };
         load.load(start, &mut meter).await.map(|(rows, earlier)| (rows, Some(earlier)))?
     } else {

@@ -7,6 +7,7 @@ use ringfleet_records::{Encoder, Error, ErrorKind, Keys, Layout, Loader, Rows};
 use tokio::sync::mpsc;
 
 use super::LoadArgs;
+use super::taken::{Taken, Verifier};
 use crate::error::{CtlError, CtlResult, Exit};
 use crate::files::{DecimalMark, count};
 use crate::out;
@@ -14,6 +15,9 @@ use crate::out;
 const BATCH_ROWS: usize = 4096;
 /// Batches that wait to be sent. At the bound the parser waits.
 const QUEUED_BATCHES_MAX: usize = 4;
+/// A producer's load stores one checksum for all that wait, so more of them may while they are small.
+const NOTED_BATCHES_MAX: usize = 32;
+const NOTED_BYTES_MAX: usize = 4 << 20;
 
 pub(super) struct Batch {
     pub rows: Rows,
@@ -21,13 +25,27 @@ pub(super) struct Batch {
     pub first_row: u64,
     /// The share of the file up to its end, if the file's size is known.
     pub fraction: Option<f64>,
+    /// For a producer: its partition, and the checksum of the input after each row.
+    pub partition: u32,
+    pub checksums: Vec<u64>,
+}
+
+impl Batch {
+    pub(super) fn new(rows: Rows, first_row: u64, fraction: Option<f64>) -> Self {
+        Self { rows, first_row, fraction, partition: 0, checksums: Vec::new() }
+    }
+
+    /// How many rows of the input end with it.
+    pub(super) fn end(&self) -> u64 {
+        self.first_row + self.rows.len() as u64
+    }
 }
 
 /// `None` ends the file.
-type Item = CtlResult<Option<Batch>>;
+pub(super) type Item = CtlResult<Option<Batch>>;
 
 /// The rows of a file, in order. Those before a bad row come before its error.
-pub(super) struct Batches(mpsc::Receiver<Item>);
+pub(super) struct Batches(pub mpsc::Receiver<Item>);
 
 impl Batches {
     pub(super) async fn next(&mut self) -> Item {
@@ -41,8 +59,8 @@ pub(super) struct Source {
     options: Options,
     encoder: Encoder,
     skip: u64,
-    /// How many rows a producer has loaded. The first of them is read all the same.
-    loaded: u64,
+    queued_batches_max: usize,
+    taken: Option<Taken>,
 }
 
 impl Source {
@@ -61,18 +79,22 @@ impl Source {
             encoding: args.encoding.clone(),
             decimal_mark: args.decimal.map(DecimalMark::symbol),
             verbatim: args.verbatim,
+            whole_lines: args.whole_lines,
             ..Options::default()
         };
-        Ok(Self { paths: args.file.clone(), options, encoder, skip: args.skip, loaded: 0 })
+        let noted_batches = (NOTED_BYTES_MAX / BATCH_ROWS / layout.bytes().max(1)).min(NOTED_BATCHES_MAX);
+        let queued_batches_max = args.producer.as_ref().map_or(0, |_| noted_batches).max(QUEUED_BATCHES_MAX);
+        Ok(Self { paths: args.file.clone(), options, encoder, skip: args.skip, queued_batches_max, taken: None })
     }
 
-    pub(super) fn after(self, loaded: u64) -> Self {
-        Self { loaded, ..self }
+    /// Only the rows that a producer still needs, once those that it took are found unchanged.
+    pub(super) fn after(self, taken: Taken) -> Self {
+        Self { taken: Some(taken), ..self }
     }
 
     /// The thread is never joined, because it may be blocked on a pipe. It ends when the batches are dropped.
     pub(super) fn start(self) -> CtlResult<Batches> {
-        let (queue, batches) = mpsc::channel(QUEUED_BATCHES_MAX);
+        let (queue, batches) = mpsc::channel(self.queued_batches_max);
         let parser = move || {
             let end = self.parse(&mut |batch| queue.blocking_send(Ok(Some(batch))).is_ok());
             let _ = queue.blocking_send(end.map(|()| None));
@@ -83,8 +105,17 @@ impl Source {
     }
 
     /// Stops early if `pass` returns `false`.
-    fn parse(self, pass: &mut dyn FnMut(Batch) -> bool) -> CtlResult {
-        let mut loader = Loader::new(&self.paths, self.encoder, self.options).map_err(explain)?;
+    fn parse(&self, pass: &mut dyn FnMut(Batch) -> bool) -> CtlResult {
+        let first = self.taken.as_ref().and_then(Taken::for_first_reading).filter(|_| can_read_again(&self.paths));
+        let is_verified = first.is_some();
+        if let Some(first) = first {
+            self.read(Some(Verifier::new(first, false)), &mut |_| false)?;
+        }
+        self.read(self.taken.clone().map(|taken| Verifier::new(taken, is_verified)), pass)
+    }
+
+    fn read(&self, mut verifier: Option<Verifier>, pass: &mut dyn FnMut(Batch) -> bool) -> CtlResult {
+        let mut loader = Loader::new(&self.paths, self.encoder.clone(), self.options.clone()).map_err(explain)?;
         let skipped = loader.skip(self.skip).map_err(explain)?;
         if skipped < self.skip {
             let has = if self.paths.len() == 1 { "the file has" } else { "the files have" };
@@ -95,30 +126,29 @@ impl Source {
         }
         let mut first_row = self.skip;
         loop {
-            let mut rows = Rows::new();
-            let has_more = loader.fill(&mut rows, if first_row < self.loaded { 1 } else { BATCH_ROWS });
+            let (mut rows, rows_max) = (Rows::new(), verifier.as_ref().map_or(u64::MAX, Verifier::rows_max));
+            let has_more = loader.fill(&mut rows, rows_max.min(BATCH_ROWS as u64) as usize);
             loader.take_warnings().iter().for_each(|warning| out::say(format_args!("warning: {warning}")));
-            let mut end = first_row + rows.len() as u64;
-            if !rows.is_empty() && !pass(Batch { rows, first_row, fraction: loader.fraction() }) {
+            let batch = Batch::new(rows, first_row, loader.fraction());
+            first_row = batch.end();
+            let is_wanted = match &mut verifier {
+                _ if batch.rows.is_empty() => true,
+                Some(verifier) => verifier.take(batch)?.into_iter().all(&mut *pass),
+                None => pass(batch),
+            };
+            if !is_wanted {
                 return Ok(());
             }
-            let has_more = has_more.map_err(explain)?;
-            if end < self.loaded && (end > 0 || !has_more) {
-                end += loader.skip(self.loaded - end).map_err(explain)?;
-                if end < self.loaded {
-                    let (loaded, end) = (count(self.loaded, "row"), count(end, "row"));
-                    return Err(CtlError::usage(
-                        "--producer",
-                        format!("it has loaded {loaded}, and the input has only {end}"),
-                    ));
-                }
+            if !has_more.map_err(explain)? {
+                return verifier.as_ref().map_or(Ok(()), Verifier::finish);
             }
-            if !has_more {
-                return Ok(());
-            }
-            first_row = end;
         }
     }
+}
+
+/// Whether these are no pipes.
+pub(super) fn can_read_again(paths: &[PathBuf]) -> bool {
+    paths.iter().all(|path| path.as_os_str() != "-" && (path.is_file() || path.is_dir()))
 }
 
 /// Adds the option that would help.

@@ -1,17 +1,20 @@
 //! `load --producer NAME`: each row takes effect once, however often the load is stopped and repeated.
 //!
-//! A row's position is its number. The partition is a checksum of the first row, so other input under a used name is refused, not skipped.
+//! A row's position is its number, and the partition is a checksum of the first row. The producer's note has a checksum of all rows that
+//! were read, and is written before they are sent. So whatever stops the load, the next one can tell if a row that was taken has changed.
 
 use std::time::Duration;
 
-use ringfleet_abi::hash::fnv1a32;
-use ringfleet_client::{Producer, ProducerError, Record};
+use ringfleet_abi::SetId;
+use ringfleet_client::{Note, Producer, ProducerError, Record};
 use ringfleet_config::keys;
 use ringfleet_env::Env;
+use tokio::sync::mpsc;
 
 use super::LoadArgs;
-use super::parse::{Batch, Batches};
+use super::parse::{Batch, Batches, Item, can_read_again};
 use super::send::Sender;
+use super::taken::{History, Prefix, Taken};
 use crate::cmd::producer::explain;
 use crate::error::{CtlError, CtlResult, Exit};
 use crate::files::{Meter, count};
@@ -31,37 +34,93 @@ pub(super) struct Resumable<'a> {
     pub timeout: Duration,
 }
 
+/// The checksums of one session.
+#[derive(Default)]
+struct Checksums {
+    note: Option<Note>,
+    history: History,
+}
+
+impl Checksums {
+    fn noted(&self) -> Option<Prefix> {
+        self.note.as_ref()?.read().map(Prefix)
+    }
+
+    /// Passes the batches on once the note covers them. Those that are parsed meanwhile share the next write.
+    async fn note_ahead(&mut self, sender: &Sender<'_>, mut parsed: Batches, noted: mpsc::Sender<Item>) {
+        let mut items = Vec::new();
+        while parsed.0.recv_many(&mut items, noted.max_capacity()).await > 0 {
+            items.iter().flatten().flatten().for_each(|batch| self.history.push(batch));
+            let (known, read) = (self.noted().map_or(0, Prefix::rows), self.history.prefix(self.history.rows()));
+            if let Some((note, read)) = self.note.as_mut().zip(read.filter(|read| read.rows() > known))
+                && let Err(error) = sender.while_acknowledged(note.write(read.0)).await
+            {
+                let _ = noted.send(Err(error)).await;
+                return;
+            }
+            for item in items.drain(..) {
+                // It fails only if the sender has stopped.
+                let _ = noted.send(item).await;
+            }
+        }
+    }
+}
+
 impl Resumable<'_> {
-    /// Returns how many rows it has loaded, and how many were loaded before. `start` reads the first row, and then from the given one on.
+    /// Returns how many rows it has loaded, and how many were loaded before. `start` reads the rows that are still needed.
     pub(super) async fn load(
         mut self,
-        start: impl Fn(u64) -> CtlResult<Batches>,
+        start: impl Fn(Taken) -> CtlResult<Batches>,
         meter: &mut Meter,
     ) -> CtlResult<(u64, u64)> {
-        let before = self.resume_row();
-        let (mut has_sent, mut fruitless, mut dead, mut first_dead) = (false, 0, 0, None);
+        let (before, first_set, mut checksums) = (self.resume_row(), self.producer.set(), Checksums::default());
+        let (mut sent, mut fruitless, mut dead, mut first_dead) = (0, 0, 0, None);
         let ended = loop {
             let from = self.resume_row();
-            let ended = self.send(start(from)?, meter, &mut first_dead).await;
-            has_sent |= self.producer.counters().sent > 0;
+            checksums = match self.open_note().await {
+                Ok(note) => Checksums { note, history: History::default() },
+                Err(error) => break Err(error),
+            };
+            let batches = start(self.taken(checksums.noted()))?;
+            let ended = self.send(batches, &mut checksums, meter, &mut first_dead).await;
+            sent += self.producer.counters().sent;
             dead += self.producer.counters().refused;
-            let can_reread = self.args.file.iter().all(|path| path.is_file() || path.is_dir());
-            let Err(rewind @ ProducerError::Rewind { .. }) = self.producer.check() else { break ended };
-            if ended.is_ok() || !can_reread || fruitless == FRUITLESS_REWINDS_MAX {
+            let stopped = self.producer.check().and(checksums.note.as_ref().map_or(Ok(()), Note::check));
+            let Err(rewind @ ProducerError::Rewind { .. }) = stopped else { break ended };
+            if ended.is_ok() || !can_read_again(&self.args.file) || fruitless == FRUITLESS_REWINDS_MAX {
                 break ended;
             }
             out::say(format_args!("warning: {rewind}"));
+            let set = self.producer.set();
             if let Err(error) = self.producer.rewind(self.timeout).await {
                 break Err(explain("rewinding", &error));
             }
+            // The rows and keys are read for the old set's types.
+            if self.producer.set() != set {
+                break Err(CtlError::refused("rewinding", "the set was deleted, and another one has its name now"));
+            }
             fruitless = if self.resume_row() > from { 0 } else { fruitless + 1 };
         };
-        let loaded = self.partition().and_then(|partition| self.producer.durable_position(partition)).unwrap_or(0);
+        if ended.as_ref().is_err_and(|error| error.exit != Exit::Unreachable)
+            && self.durable_rows() < checksums.history.rows()
+        {
+            let (env, timeout) = (self.env, self.timeout);
+            // If this fails, the note still covers every row that was taken.
+            tokio::select! {
+                _ = env.timeout(timeout, self.note_only_taken(first_set, &checksums.history)) => {}
+                () = asked_to_stop() => {}
+            }
+        }
+        let loaded = self.durable_rows();
         let dead = first_dead.map(|first| format!("{} became dead letters; {first}", count(dead, "row")));
         match (ended, dead) {
-            (Ok(()), None) => Ok((loaded.saturating_sub(before), before)),
+            // Shards that were ahead of the resume position have not been sent their rows again.
+            (Ok(()), None) => {
+                let rows = sent.min(loaded.saturating_sub(before));
+                Ok((rows, loaded - rows))
+            }
             (Ok(()), Some(dead)) => Err(CtlError::new(Exit::Failed, format!("sent every row, but {dead}"))),
-            (Err(error), _) if !has_sent => Err(CtlError::new(error.exit, format!("{}; nothing was sent", error.text))),
+            (Err(error), _) if sent == 0 => Err(CtlError::new(error.exit, format!("{}; nothing was sent", error.text))),
             (Err(error), dead) => {
                 // Exit codes 2 and 3 promise that nothing was sent.
                 let exit = if error.exit == Exit::Unreachable { error.exit } else { Exit::Failed };
@@ -73,6 +132,32 @@ impl Resumable<'_> {
         }
     }
 
+    async fn open_note(&self) -> CtlResult<Option<Note>> {
+        match self.producer.note(self.timeout).await {
+            Ok(note) => Ok(Some(note)),
+            // An older release may have filled the set with loads, which must be able to go on.
+            Err(error @ ProducerError::Limit { .. }) if self.partition().is_some() => {
+                out::say(format_args!("warning: changed rows cannot be detected: {error}"));
+                Ok(None)
+            }
+            Err(error) => Err(explain("reading its checksum", &error)),
+        }
+    }
+
+    /// Takes the rows that were read ahead out of the note, so that they may still be changed.
+    async fn note_only_taken(&mut self, set: SetId, history: &History) -> Result<(), ProducerError> {
+        self.producer.rewind(self.timeout).await?;
+        if let Some(taken) = history.prefix(self.end_row()).filter(|_| self.producer.set() == set) {
+            self.producer.note(self.timeout).await?.write(taken.0).await?;
+        }
+        self.producer.flush().await
+    }
+
+    fn taken(&self, noted: Option<Prefix>) -> Taken {
+        let (set, name, partitions) = (self.args.set.clone(), self.name.to_owned(), self.producer.partitions());
+        Taken { set, name, kind: self.kind, partitions, resume: self.resume_row(), end: self.end_row(), noted }
+    }
+
     fn partition(&self) -> Option<u32> {
         self.producer.partitions().first().copied()
     }
@@ -81,21 +166,40 @@ impl Resumable<'_> {
         self.partition().and_then(|partition| self.producer.resume_position(partition)).unwrap_or(0)
     }
 
+    fn end_row(&self) -> u64 {
+        self.partition().map_or(0, |partition| self.producer.end_position(partition))
+    }
+
+    fn durable_rows(&self) -> u64 {
+        self.partition().and_then(|partition| self.producer.durable_position(partition)).unwrap_or(0)
+    }
+
     /// Sends the batches in the producer's present session, and waits until they are durable.
-    async fn send(&mut self, batches: Batches, meter: &mut Meter, first_dead: &mut Option<String>) -> CtlResult {
+    async fn send(
+        &mut self,
+        parsed: Batches,
+        checksums: &mut Checksums,
+        meter: &mut Meter,
+        first_dead: &mut Option<String>,
+    ) -> CtlResult {
         let session = &self.producer.session().clone();
         let (env, set, kind, timeout) = (self.env, self.producer.set(), self.kind, self.timeout);
         let sender = Sender { env, session, set, kind, timeout };
         let (interrupted, mut failed) = (|| Err(CtlError::new(Exit::Failed, "interrupted")), None);
+        let (queue, noted) = mpsc::channel(parsed.0.max_capacity());
+        let noting = async {
+            checksums.note_ahead(&sender, parsed, queue).await;
+            std::future::pending().await
+        };
         let tell = async |batch: &Batch, rows: usize| {
-            let partition = self.partition_of(batch)?;
             let record = |(row, (key, payload))| Record::new(row, key, kind, payload);
             let records: Vec<_> = (batch.first_row..).zip(batch.rows.iter().take(rows)).map(record).collect();
-            sender.while_acknowledged(self.producer.send(partition, &records)).await
+            sender.while_acknowledged(self.producer.send(batch.partition, &records)).await
         };
         let mut ended = tokio::select! {
-            ended = sender.tell_all(batches, meter, &mut failed, tell) => ended,
+            ended = sender.tell_all(Batches(noted), meter, &mut failed, tell) => ended,
             () = asked_to_stop() => interrupted(),
+            never = noting => never,
         };
         if !ended.as_ref().is_err_and(|error| error.exit == Exit::Unreachable) {
             let flushed = tokio::select! {
@@ -104,24 +208,13 @@ impl Resumable<'_> {
             };
             ended = ended.and(flushed);
         }
+        if let Err(full @ ProducerError::Full { .. }) = self.producer.check() {
+            // It came first, and may have caused the other error by ending the session.
+            ended = Err(CtlError::new(Exit::Failed, full.to_string()));
+        }
         if let Some(failed) = failed.or_else(|| session.poll_failed()).filter(|_| first_dead.is_none()) {
             *first_dead = Some(keys::mention_actor(session, &failed.actor, format!("first: {failed}")).await);
         }
         ended
-    }
-
-    fn partition_of(&self, batch: &Batch) -> CtlResult<u32> {
-        let Some((key, payload)) = batch.rows.iter().next().filter(|_| batch.first_row == 0) else {
-            return Ok(self.partition().unwrap_or_default());
-        };
-        let partition = fnv1a32(&[&self.kind.to_le_bytes()[..], &key.to_le_bytes(), payload].concat());
-        if self.producer.partitions().iter().any(|known| *known != partition) {
-            let (set, name) = (&self.args.set, self.name);
-            let cause = format!(
-                "it was used for input with another first row; choose another name, or run `ringfleet producer forget {set} {name}`"
-            );
-            return Err(CtlError::refused(format!("--producer {name}"), cause));
-        }
-        Ok(partition)
     }
 }
