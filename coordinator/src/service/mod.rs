@@ -166,7 +166,10 @@ impl Service {
             _ => (action, Some(verb.name())),
         };
         if let Some(what) = what.filter(|_| !allowed(caller.role, verb)) {
-            return Err(self.deny_role(caller, action, target, what));
+            let roles = [Role::Client, Role::Viewer, Role::Operator].into_iter().filter(|role| allowed(*role, verb));
+            let roles = Vec::from_iter(roles.map(Role::name)).join(" or ");
+            let what = if roles.is_empty() { what.to_owned() } else { format!("{what}, which needs the role {roles}") };
+            return Err(self.deny_role(caller, action, target, &what));
         }
         self.check_certificate(caller, action, target).await?;
         let scope = self.cross_border(caller, &mut request).await?;

@@ -76,6 +76,12 @@ pub fn with_connection_error(app: &App, error: CtlError) -> CtlError {
     }
 }
 
+/// A failure after `what` has taken effect. Exit codes 2 and 3 would promise that nothing has.
+pub(crate) fn executed(error: CtlError, what: &str) -> CtlError {
+    let exit = if error.exit == Exit::Unreachable { error.exit } else { Exit::Failed };
+    CtlError::new(exit, format!("{} ({what})", error.text))
+}
+
 /// A way to a cluster, as somebody, until a deadline.
 #[derive(Debug)]
 pub struct Cluster {

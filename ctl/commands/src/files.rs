@@ -12,9 +12,9 @@ use ringfleet_records::Format;
 
 use crate::actor_types;
 use crate::app::{App, Cluster};
-use crate::error::{CtlError, CtlResult};
+use crate::error::CtlResult;
 use crate::out::{self, thousands};
-use crate::query::directory;
+use crate::query::reached_set;
 
 /// The format of a file of rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -60,8 +60,7 @@ pub(crate) fn assignment(text: &str) -> Result<(String, String), String> {
 
 /// The set of this name and its actor type.
 pub async fn find_set(app: &App, cluster: &Cluster, name: &str) -> CtlResult<(SetView, TypeReport)> {
-    let set = directory(cluster).await?.sets.into_iter().find(|set| set.name == name);
-    let set = set.ok_or_else(|| CtlError::refused("finding the set", format!("no set `{name}`")))?;
+    let set = reached_set(cluster, name).await?;
     let ty = actor_types::find(app, cluster, &set.actor_type, set.code_hash).await?;
     Ok((set, ty))
 }

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ringfleet_client::rights;
+use ringfleet_proto::control::document::TENANT_DEFAULT;
 use ringfleet_proto::control::{
-    AdminAnswer, AdminVerb, CoordinatorInfo, Directory, MemberView, NodeInfo, NodeState, SetInfo, ShardState, ShardView,
+    AdminAnswer, AdminVerb, CoordinatorInfo, Directory, MemberView, NodeInfo, NodeState, SetInfo, SetView, ShardState,
+    ShardView,
 };
 use serde::Serialize;
 
-use crate::app::{Cluster, unexpected};
+use crate::app::{Cluster, call_error, unexpected};
 use crate::error::{CtlError, CtlResult};
 use crate::http;
 use crate::metrics::Metrics;
@@ -50,6 +53,22 @@ pub async fn directory(cluster: &Cluster) -> CtlResult<Directory> {
         AdminAnswer::Directory(directory) => Ok(directory),
         other => Err(unexpected(attempt, &other)),
     }
+}
+
+/// A set that the client's sessions can reach. An administrator's directory also has those of other tenants.
+pub(crate) async fn reached_set(cluster: &Cluster, name: &str) -> CtlResult<SetView> {
+    let directory = cluster.client.for_tenant(cluster.client.tenant()).directory(cluster.time_left()).await;
+    let sets = directory.map_err(|error| call_error("reading the directory", &error))?.sets;
+    let missing = || CtlError::refused("finding the set", rights::no_set(&cluster.client, name));
+    sets.into_iter().find(|set| set.name == name).ok_or_else(missing)
+}
+
+/// Refuses a set of the directory that is only granted. The administrators look at all sets, and are no guests.
+pub(crate) fn check_not_guest(cluster: &Cluster, attempt: &str, set: &str) -> CtlResult {
+    if cluster.client.tenant() == TENANT_DEFAULT {
+        return Ok(());
+    }
+    rights::check_own(set, "reads").map_err(|reason| CtlError::refused(attempt, reason))
 }
 
 /// Where a node is: its name, and its addresses for data and for HTTP.

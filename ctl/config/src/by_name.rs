@@ -6,8 +6,8 @@ use std::time::Duration;
 use ringfleet_abi::SetId;
 use ringfleet_abi::operation::Failure;
 use ringfleet_actor::Fault;
-use ringfleet_client::{AskError, CallError, Client, KeyType, Session, StreamError, TellError};
-use ringfleet_proto::control::{MessageReport, SetView, TypeReport};
+use ringfleet_client::{AskError, CallError, Client, KeyType, Session, StreamError, TellError, rights};
+use ringfleet_proto::control::{MessageReport, RefusalCode, SetView, TypeReport};
 use ringfleet_records::{KeyForm, Keys, Layout};
 use serde_json::{Value, json};
 
@@ -18,6 +18,10 @@ use crate::error::chain;
 pub enum LookupError {
     #[error("there is no set `{0}`")]
     UnknownSet(String),
+    #[error("there is no set `{set}`: {right}")]
+    HiddenSet { set: String, right: String },
+    #[error("{0}")]
+    NotAllowed(String),
     #[error("set `{set}` has no message `{message}`; it handles {known}")]
     UnknownMessage { set: String, message: String, known: String },
     #[error("no actor type publishes to `{topic}`; known topics: {known}")]
@@ -28,7 +32,10 @@ pub enum LookupError {
 
 impl From<CallError> for LookupError {
     fn from(error: CallError) -> Self {
-        Self::Unavailable(chain(&error))
+        match error {
+            CallError::Refused(refusal) if refusal.code == RefusalCode::NotAllowed => Self::NotAllowed(refusal.message),
+            _ => Self::Unavailable(chain(&error)),
+        }
     }
 }
 
@@ -44,7 +51,10 @@ impl NamedSet {
     /// Needs no I/O for a set that the session has used before.
     pub async fn find(client: &Client, session: &Session, name: &str, timeout: Duration) -> Result<Self, LookupError> {
         let cached = || session.directory().sets.iter().find(|set| set.name == name).cloned();
-        let unknown = || LookupError::UnknownSet(name.to_owned());
+        let unknown = || match rights::missing_for(client, name) {
+            Some(right) => LookupError::HiddenSet { set: name.to_owned(), right },
+            None => LookupError::UnknownSet(name.to_owned()),
+        };
         if cached().is_none() {
             // The session's directory may lag behind an `apply`. The coordinators know at once whether to wait for it.
             if client.directory(timeout).await?.sets.iter().all(|set| set.name != name) {
@@ -72,6 +82,11 @@ impl NamedSet {
 
     pub fn id(&self) -> SetId {
         self.view.set_id()
+    }
+
+    /// Refuses a set that is only granted, whose states and traces are not the client's to read.
+    pub fn readable(self) -> Result<Self, LookupError> {
+        rights::check_own(&self.view.name, "reads").map(|()| self).map_err(LookupError::NotAllowed)
     }
 
     /// The set's keys, for callers whose option is `key_form`.
@@ -120,12 +135,13 @@ impl NamedSet {
     }
 }
 
-/// Refuses a topic that no actor type of the cluster declares, because its subscriber would wait forever.
+/// Refuses a topic that no actor type of the cluster declares, because its subscriber would wait forever, or that the certificate lacks.
 ///
 /// Subscribing needs no coordinator, so the topic passes if none answers in time.
 pub async fn check_topic(client: &Client, topic: &str, timeout: Duration) -> Result<(), LookupError> {
     match client.check_topic(topic, timeout).await {
         Err(StreamError::UnknownTopic { topic, known }) => Err(LookupError::UnknownTopic { topic, known }),
+        Err(StreamError::Refused { reason }) => Err(LookupError::NotAllowed(reason)),
         _ => Ok(()),
     }
 }

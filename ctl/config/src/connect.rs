@@ -141,9 +141,7 @@ fn client_with_window(env: &Env, context: &Context, window: Option<usize>) -> Ct
 /// The line and exit code of a failed call.
 pub fn call_error(attempt: &str, error: &CallError) -> CtlError {
     match error {
-        CallError::Refused(refusal)
-            if refusal.code == RefusalCode::NotAllowed && !refusal.message.ends_with("revoked") =>
-        {
+        CallError::Refused(refusal) if refusal.code == RefusalCode::NotAllowed && is_for_role(&refusal.message) => {
             let hint = "use a context whose credentials have another role";
             CtlError::refused(attempt, format!("{}; {hint}", refusal.message))
         }
@@ -154,6 +152,11 @@ pub fn call_error(attempt: &str, error: &CallError) -> CtlError {
             CtlError::unreachable(attempt, chain(error))
         }
     }
+}
+
+/// Whether another role would help. Every refusal of access has the same code.
+fn is_for_role(refusal: &str) -> bool {
+    !refusal.ends_with("revoked") && ![", which is ", "may not act for tenant"].iter().any(|it| refusal.contains(it))
 }
 
 /// An answer of another kind than was asked for: the coordinator is of another version.

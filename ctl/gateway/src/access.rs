@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::request::Parts;
 use ringfleet_proto::control::audit::Refused;
-use ringfleet_proto::control::{Verb, allowed};
+use ringfleet_proto::control::{Role, Verb, allowed};
 
 use crate::error::{ApiError, ApiResult, Code};
 use crate::principal::{Denial, Principal};
@@ -107,6 +107,12 @@ impl Permit {
     }
 }
 
+/// The end of a refusal for the caller's role.
+pub(crate) fn needs(verb: Verb) -> String {
+    let roles = [Role::Client, Role::Viewer, Role::Operator].into_iter().filter(|role| allowed(*role, verb));
+    format!("which needs the role {}", Vec::from_iter(roles.map(Role::name)).join(" or "))
+}
+
 enum Caller<'a> {
     Principal(Principal),
     Permit(&'a Permit),
@@ -155,14 +161,17 @@ impl GatewayState {
 
     /// Goes by the credentials that are valid now, so that a stream which asks again notices a revocation.
     pub(crate) fn authorize_in(&self, tenant: &Tenant, request: &Parts, action: Action, name: &str) -> ApiResult<()> {
-        let not_allowed = |what| format!("{what} does not allow {} `{name}`", action.words());
+        let not_allowed = |what| match name {
+            "" => format!("{what} does not allow {} all sets", action.words()),
+            _ => format!("{what} does not allow {} `{name}`", action.words()),
+        };
         let principal = match self.caller(request)? {
             Caller::Principal(principal) => principal,
             Caller::Permit(permit) if permit.allows(action, name) => return Ok(()),
             Caller::Permit(_) => return Err(Code::Forbidden.because(not_allowed("the request's permit"))),
         };
         let cause = if !allowed(principal.grant.role, action.verb()) {
-            format!("the role {} may not make this request", principal.grant.role)
+            format!("the role {} may not make this request, {}", principal.grant.role, needs(action.verb()))
         } else if principal.grant.tenant.as_deref().unwrap_or(self.tenants.own.client.tenant())
             != tenant.client.tenant()
         {

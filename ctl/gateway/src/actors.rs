@@ -51,7 +51,7 @@ pub async fn state(call: &Call, set: &str, key: &str) -> ApiResult<State> {
     call.authorize(Action::Read, set)?;
     call.spend(1)?;
     let session = call.session().await?;
-    let set = call.set(&session, set).await?;
+    let set = call.set(&session, set).await?.readable()?;
     let key = keys::find(&session, set.id(), call.key(&set, key)?, call.time_left()).await?;
     let inspecting = session.inspect(set.id(), key.hash, call.time_left());
     let actor = outcome(call, &session, inspecting).await?;

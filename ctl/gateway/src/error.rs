@@ -109,6 +109,7 @@ impl Code {
             AskError::Refused(RefusedReason::Verdict(Verdict::ActorFailed)) => Self::ActorFailed,
             AskError::Refused(RefusedReason::Verdict(Verdict::BadMessage)) => Self::BadRequest,
             AskError::Refused(RefusedReason::NotSent(error)) => Self::of_tell(error),
+            AskError::Refused(RefusedReason::NotAllowed) => Self::Forbidden,
             AskError::Refused(_) => Self::Unavailable,
             AskError::Failed { verdict: Verdict::NoReply, .. } => Self::NoReply,
             AskError::Failed { .. } => Self::HandlerFailed,
@@ -173,6 +174,7 @@ impl From<LookupError> for ApiError {
     fn from(error: LookupError) -> Self {
         match error {
             LookupError::Unavailable(_) => Code::Unavailable.because(error),
+            LookupError::NotAllowed(_) => Code::Forbidden.because(error),
             _ => Code::NotFound.because(error),
         }
     }

@@ -41,10 +41,7 @@ impl States {
         call.authorize(Action::Read, set)?;
         let place = call.tenant.sessions.place(call.time_left()).await?;
         let session = call.session().await?;
-        let set = call.set(&session, set).await?;
-        if set.view.name.contains('/') {
-            return Err(Code::Forbidden.because(format!("set `{}` is granted, which allows no reads", set.view.name)));
-        }
+        let set = call.set(&session, set).await?.readable()?;
         let export = session.export(set.id(), call.timeout).map_err(|error| Code::of_tell(&error).because(error))?;
         Ok(Self { set, call: call.clone(), session, export, _place: place })
     }

@@ -127,6 +127,7 @@ impl History {
 impl From<TopicError> for ApiError {
     fn from(error: TopicError) -> Self {
         let code = match error {
+            TopicError::Call(error) => return error.into(),
             TopicError::Unknown { .. } => Code::NotFound,
             TopicError::Expired { .. } | TopicError::Ahead { .. } => Code::OffsetOutOfRange,
             TopicError::Damaged { .. } => Code::Damaged,

@@ -2,7 +2,7 @@
 
 use ringfleet_proto::control::{Verb, allowed};
 
-use crate::access::Action;
+use crate::access::{Action, needs};
 use crate::call::Call;
 use crate::error::{ApiResult, Code};
 
@@ -16,7 +16,7 @@ impl Call {
             return Ok(());
         }
         let hint = if self.shared.options.needs_credentials() { "" } else { "; give an operator one of the --tokens" };
-        let error = Code::Forbidden.because(format!("the role {role} may not {what}{hint}"));
+        let error = Code::Forbidden.because(format!("the role {role} may not {what}, {}{hint}", needs(verb)));
         Err(self.shared.deny(principal.deny(error), what, name))
     }
 

@@ -104,7 +104,7 @@ pub async fn list(HttpCall { call, path, limit, .. }: HttpCall) -> ApiResult {
         limit.map_or(Some(LIST_DEFAULT), |text| text.parse().ok()).filter(|limit| (1..=LIST_MAX).contains(limit));
     let limit = limit.ok_or_else(|| Code::BadRequest.because(format!("limit must be from 1 to {LIST_MAX}")))?;
     let session = call.session().await?;
-    let set = call.set(&session, path.named("set")).await?;
+    let set = call.set(&session, path.named("set")).await?.readable()?;
     call.spend(1)?;
     let (spans, gaps) =
         call.tenant.tracing.traces.latest(&session, Some(&set.view.name), limit, call.time_left()).await;

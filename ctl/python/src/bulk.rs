@@ -85,7 +85,7 @@ struct Progress {
 
 impl Exporter {
     pub async fn start(cluster: &Arc<Cluster>, set: &str) -> Result<Self> {
-        let set = cluster.set(set, cluster.timeout).await?;
+        let set = cluster.set(set, cluster.timeout).await?.readable()?;
         let layout = Layout::of_state(&set.ty);
         let export = cluster.session.export(set.id(), cluster.timeout)?;
         let (builder, state_bytes) = (BatchBuilder::new(&layout, set.key_type.has_texts()), layout.bytes());

@@ -194,7 +194,7 @@ impl Connection {
     fn state(&self, set: String, key: &Bound<'_, PyAny>, form: &str) -> PyResult<Pending> {
         let (cluster, key) = (self.0.clone(), Key::new(key, form)?);
         Ok(Pending::new(async move {
-            let set = cluster.set(&set, cluster.timeout).await?;
+            let set = cluster.set(&set, cluster.timeout).await?.readable()?;
             let key = keys::find(&cluster.session, set.id(), key.of(&set)?, cluster.timeout).await?;
             let actor = cluster.answer(cluster.session.inspect(set.id(), key.hash, cluster.timeout)).await?;
             let Some(actor) = actor else { return Ok(Output::none()) };

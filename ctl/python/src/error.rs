@@ -59,7 +59,8 @@ impl From<Error> for PyErr {
 
 impl From<LookupError> for Error {
     fn from(error: LookupError) -> Self {
-        if matches!(error, LookupError::Unavailable(_)) { Kind::Refused } else { Kind::Invalid }.because(error)
+        let is_refused = matches!(error, LookupError::Unavailable(_) | LookupError::NotAllowed(_));
+        if is_refused { Kind::Refused } else { Kind::Invalid }.because(error)
     }
 }
 

@@ -1,11 +1,12 @@
 //! `ringfleet broadcast SET MESSAGE [JSON]`
 
 use clap::Args;
+use ringfleet_abi::DeadReason;
 use ringfleet_records::Layout;
 use serde_json::json;
 
 use crate::actor_types as types;
-use crate::app::App;
+use crate::app::{App, executed};
 use crate::cmd::inspect::OpenSet;
 use crate::error::{CtlError, CtlResult, chain};
 use crate::{document, out};
@@ -40,7 +41,9 @@ pub async fn run(app: &App, args: &BroadcastArgs) -> CtlResult {
         .map_err(|_| CtlError::unreachable(&attempt, unfinished()))?
         .map_err(|error| CtlError::failed(&attempt, chain(&error)))?;
     if let Some(failed) = session.poll_failed() {
-        return Err(CtlError::refused(attempt, failed));
+        let is_nowhere = counters.refused >= counters.sent && failed.reason == DeadReason::BadMessage;
+        let error = CtlError::refused(attempt, failed);
+        return Err(if is_nowhere { error } else { executed(error, "other actors may have handled it") });
     }
     let value = json!({ "set": args.set, "message": args.message, "shards": counters.sent });
     out::print(app.global.output, &value, |_| {

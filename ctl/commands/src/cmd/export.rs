@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ringfleet_abi::SetId;
-use ringfleet_client::{Export, Session, StreamError};
+use ringfleet_client::{Export, Session, StreamError, rights};
 use ringfleet_records::write::{self, Options, Writer};
 use ringfleet_records::{Format, Layout};
 use serde::Serialize;
@@ -63,6 +63,7 @@ async fn export(app: &App, args: &ExportArgs) -> CtlResult {
     }
     let cluster = app.cluster()?;
     let (set, ty) = files::find_set(app, &cluster, &args.set).await?;
+    rights::check_own(&set.name, "reads").map_err(|reason| CtlError::new(Exit::Refused, reason))?;
     let text_keys = key_type(&cluster, &set).await?.has_texts();
     let session = open_session(&cluster).await?;
     let stream = session.export(set.set_id(), app.global.deadline);

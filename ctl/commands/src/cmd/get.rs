@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use ringfleet_client::rights;
 use ringfleet_proto::control::{
     AdminAnswer, AdminVerb, CoordinatorInfo, NodeInfo, NodeState, SetInfo, SetState, ShardState, ShardView,
 };
@@ -13,7 +14,7 @@ use crate::cmd::get_devices;
 use crate::cmd::migrate::show;
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Table, thousands};
-use crate::query::{ShardRow, coordinators, directory, live_nodes_with_metrics, nodes, sets};
+use crate::query::{ShardRow, check_not_guest, coordinators, directory, live_nodes_with_metrics, nodes, sets};
 
 /// Arguments of `get`.
 #[derive(Debug, Args)]
@@ -253,8 +254,9 @@ async fn actor_rows(cluster: &Cluster, set: Option<&str>) -> CtlResult<Vec<Actor
     if let Some(name) = set
         && directory.sets.iter().all(|known| known.name != name)
     {
-        return Err(CtlError::refused("listing actors", format!("no set `{name}`")));
+        return Err(CtlError::refused("listing actors", rights::no_set(&cluster.client, name)));
     }
+    set.map_or(Ok(()), |name| check_not_guest(cluster, "listing actors", name))?;
     let mut rows = Vec::new();
     // The pages are open; who may not list nodes is not shown the way to them (the row `actors` of the table of roles).
     for (member, metrics) in live_nodes_with_metrics(cluster).await? {
@@ -270,7 +272,7 @@ async fn actor_rows(cluster: &Cluster, set: Option<&str>) -> CtlResult<Vec<Actor
             }
         }
         for (name, (shards, actors)) in sets {
-            if set.is_none_or(|wanted| wanted == name) {
+            if set.is_none_or(|wanted| wanted == name) && check_not_guest(cluster, "", &name).is_ok() {
                 rows.push(ActorRow { node: member.name.clone(), set: name, shards, actors });
             }
         }

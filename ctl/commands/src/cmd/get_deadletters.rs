@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
-use ringfleet_client::KeyType;
+use ringfleet_client::{KeyType, rights};
 use ringfleet_config::keys;
 use ringfleet_node::overload::{DeadLetterRow, DeadLetterSample};
 use ringfleet_proto::control::{NodeInfo, NodeState, SetView, TypeInfo};
@@ -74,8 +74,9 @@ pub(crate) async fn render(cluster: &Cluster, format: Format, only: Option<&str>
     }
     let mut rows: Vec<Row> = merged.into_values().filter(|row| only.is_none_or(|set| set == row.set)).collect();
     if let Some(name) = only.filter(|name| rows.is_empty() && sets.iter().all(|set| set.name != *name)) {
-        return Err(CtlError::refused(ATTEMPT, format!("no set `{name}`")));
+        return Err(CtlError::refused(ATTEMPT, rights::no_set(&cluster.client, name)));
     }
+    only.map_or(Ok(()), |name| query::check_not_guest(cluster, ATTEMPT, name))?;
     if rows.is_empty()
         && let Some(error) = missing.pop()
     {

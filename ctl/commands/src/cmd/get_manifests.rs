@@ -1,5 +1,6 @@
 //! `ringfleet get manifests [SET...]`
 
+use ringfleet_proto::control::document::TENANT_DEFAULT;
 use ringfleet_proto::control::{SetDefinition, SetState};
 use serde_json::json;
 
@@ -11,6 +12,12 @@ use crate::query;
 /// Manifests of the named sets, or of all, that `ringfleet apply` and `kubectl apply` accept.
 pub(crate) async fn text(cluster: &Cluster, format: Format, names: &[String]) -> CtlResult<String> {
     let sets = query::sets(cluster).await?;
+    let is_listed = |name: &String| sets.iter().any(|set| set.document.metadata.name == *name);
+    let foreign = |name: &&String| name.contains('/') && !is_listed(name) && cluster.client.tenant() != TENANT_DEFAULT;
+    if let Some(name) = names.iter().find(foreign) {
+        let cause = "no such set here, and no grant shows the manifests of another tenant";
+        return Err(CtlError::refused(format!("reading the manifest of {name:?}"), cause));
+    }
     let active = sets.into_iter().filter(|set| set.state != SetState::Deleting).map(|set| SetDefinition::of_info(&set));
     render(format, &select(active.collect(), names)?)
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::Args;
 use ringfleet_abi::Hlc;
 use ringfleet_actor::Fault;
-use ringfleet_client::{Failure, Session, StreamError};
+use ringfleet_client::{Failure, Session, StreamError, rights};
 use ringfleet_config::keys;
 use ringfleet_proto::control::{SetView, TypeReport};
 use ringfleet_records::{Key, Layout};
@@ -49,10 +49,15 @@ impl OpenSet {
 
     pub(crate) async fn find(session: Session, cluster: &Cluster, attempt: &str, name: &str) -> CtlResult<Self> {
         let set = session.directory().sets.iter().find(|set| set.name == name).cloned();
-        let set = set.ok_or_else(|| CtlError::refused(attempt, format!("no set `{name}`")))?;
+        let set = set.ok_or_else(|| CtlError::refused(attempt, rights::no_set(&cluster.client, name)))?;
         let ty =
             session.actor_type(set.set_id(), cluster.time_left()).await.map_err(|error| call_error(attempt, &error))?;
         Ok(Self { session, set, ty })
+    }
+
+    /// Refuses a set that is only granted, for a command that needs the right to `what`, such as `reads`.
+    pub(crate) fn own(self, attempt: &str, what: &str) -> CtlResult<Self> {
+        rights::check_own(&self.set.name, what).map(|()| self).map_err(|reason| CtlError::refused(attempt, reason))
     }
 
     /// The key that the arguments name. The cluster does not keep its text.
@@ -96,7 +101,7 @@ pub(crate) fn stream_error(attempt: &str, error: &StreamError) -> CtlError {
 pub(crate) async fn describe(app: &App, args: &ActorArgs) -> CtlResult {
     let attempt = format!("describing actor {} {}", args.set, args.key);
     let cluster = app.cluster()?;
-    let open = OpenSet::open(&cluster, &attempt, &args.set).await?;
+    let open = OpenSet::open(&cluster, &attempt, &args.set).await?.own(&attempt, "reads")?;
     let (key, OpenSet { session, set, ty }) = (open.key(&cluster, &attempt, args).await?, open);
     let actor = session
         .inspect(set.set_id(), key.hash, cluster.time_left())

@@ -14,7 +14,7 @@ use crate::app::{App, Cluster, call_error};
 use crate::document;
 use crate::error::{CtlError, CtlResult, chain};
 use crate::out;
-use crate::query::directory;
+use crate::query::reached_set;
 
 /// Which actor, which message. The same for `tell` and `ask`.
 #[derive(Debug, Args)]
@@ -76,9 +76,7 @@ pub(crate) async fn begin(
 }
 
 async fn encode(app: &App, cluster: &Cluster, args: &TellArgs, fields: &str) -> CtlResult<(Prepared, Key)> {
-    let directory = directory(cluster).await?;
-    let set = directory.sets.into_iter().find(|set| set.name == args.set);
-    let set = set.ok_or_else(|| CtlError::refused("finding the set", format!("no set `{}`", args.set)))?;
+    let set = reached_set(cluster, &args.set).await?;
     let ty = types::find(app, cluster, &set.actor_type, set.code_hash).await?;
     let form = if args.key_u64 { KeyForm::U64 } else { args.key_form };
     let keys = types::keys_of(cluster, form, &set).await?;

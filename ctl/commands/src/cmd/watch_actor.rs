@@ -57,7 +57,7 @@ struct Watcher {
 /// Prints until it is interrupted, its reader goes away or the count is reached.
 pub async fn run(app: &App, args: &WatchArgs) -> CtlResult {
     let (cluster, attempt) = (app.cluster()?, format!("watching {} {}", args.actor.set, args.actor.key));
-    let open = OpenSet::open(&cluster, &attempt, &args.actor.set).await?;
+    let open = OpenSet::open(&cluster, &attempt, &args.actor.set).await?.own(&attempt, "reads")?;
     let key = open.key(&cluster, &attempt, &args.actor).await?;
     let mut watcher = Watcher {
         traces: Traces::new(&cluster.client),

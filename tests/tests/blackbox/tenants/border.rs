@@ -86,12 +86,22 @@ impl Row {
 
 #[test]
 fn every_command_and_route_has_a_row() -> Result<()> {
+    let missing = missing_from(&rows())?;
+    ensure!(missing.is_empty(), "border.txt needs rows for {missing:?}");
+    let mut rows = Vec::from_iter(rows().into_iter().filter(|row| ["local", "served", "rpc"].contains(&row.outcome)));
+    rows.extend(super::rights::requests().map(|request| Row { request, outcome: "", shown: "" }));
+    let missing = missing_from(&rows)?;
+    ensure!(missing.is_empty(), "rights.txt needs rows for {missing:?}");
+    Ok(())
+}
+
+fn missing_from(rows: &[Row]) -> Result<Vec<String>> {
     let script = String::from_utf8(std::process::Command::new(BINARY).args(["completions", "bash"]).output()?.stdout)?;
     let named =
         script.lines().filter_map(|line| line.trim().strip_prefix("cmd=\"")?.strip_suffix('"')?.split_once("__"));
     let all: BTreeSet<_> = named.map(|(_, path)| path.replace("subcmd__", "").replace("__", " ")).collect();
     let is_leaf = |it: &&String| !it.contains("help") && !all.iter().any(|other| other.starts_with(&format!("{it} ")));
-    let (rows, commands) = (rows(), Vec::from_iter(all.iter().filter(is_leaf)));
+    let commands = Vec::from_iter(all.iter().filter(is_leaf));
     let mut missing = Vec::from_iter(
         commands.iter().filter(|it| !rows.iter().any(|row| row.has_command(it))).map(|it| (*it).clone()),
     );
@@ -114,8 +124,7 @@ fn every_command_and_route_has_a_row() -> Result<()> {
     let unlisted = routes.iter().filter(|(method, path)| !rows.iter().any(|row| row.has_route(method, path)));
     missing.extend(unlisted.map(|(method, path)| format!("{method} {path}")));
     ensure!(commands.len() > 80 && routes.len() > 20, "found only {commands:?} and {routes:?}");
-    ensure!(missing.is_empty(), "border.txt needs rows for {missing:?}");
-    Ok(())
+    Ok(missing)
 }
 
 /// Gives a tenant something of everything.

@@ -3,6 +3,7 @@
 mod border;
 mod handlers;
 mod limits;
+mod rights;
 
 use std::fs;
 use std::path::Path;

@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use ringfleet_abi::Hlc;
-use ringfleet_client::Session;
+use ringfleet_client::{Session, rights};
 use ringfleet_config::traces::{Actor, Message, Sender, Sent, Span, Traces, name_keys};
 use ringfleet_proto::control::MemberView;
 use ringfleet_proto::control::spans::{Search, SpanBatch, SpanCall, SpanFailure};
@@ -142,7 +142,8 @@ async fn key_of(session: &Session, cluster: &Cluster, attempt: &str, args: &Acto
     if session.directory().sets.iter().all(|set| set.name != args.set) {
         return types::key(args.key_form, "", &args.key);
     }
-    Ok(OpenSet::find(session.clone(), cluster, attempt, &args.set).await?.key(cluster, attempt, args).await?.hash)
+    let open = OpenSet::find(session.clone(), cluster, attempt, &args.set).await?.own(attempt, "reads")?;
+    Ok(open.key(cluster, attempt, args).await?.hash)
 }
 
 /// Prints the explanation.
@@ -168,7 +169,7 @@ pub async fn run(app: &App, args: &ExplainArgs) -> CtlResult {
     });
     let Some(published) = published else {
         let is_known = session.directory().sets.iter().any(|set| set.name == args.actor.set);
-        let why = if is_known { why_missing(batch.keep_ms) } else { format!("no set `{}`", args.actor.set) };
+        let why = if is_known { why_missing(batch.keep_ms) } else { rights::no_set(&cluster.client, &args.actor.set) };
         let causes = Vec::from_iter([why].into_iter().chain(unflushed));
         return Err(CtlError::refused(attempt, causes.join("; ")));
     };

@@ -16,7 +16,7 @@ use crate::app::App;
 use crate::cmd::inspect::time;
 use crate::cmd::subscribe::{SubscribeArgs, fields_of, write_value};
 use crate::cmd::watch::reader_is_gone;
-use crate::error::CtlResult;
+use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Format, thousands};
 
 /// Between two looks at whether the reader of a quiet topic has gone.
@@ -48,6 +48,10 @@ pub(crate) async fn follow(app: &App, args: &SubscribeArgs) -> CtlResult {
     let history = &args.history;
     let (topic, timeout, start) = (&args.topic, app.global.deadline, history.from.unwrap_or(Start::Earliest));
     let client = app.cluster()?.client;
+    if ringfleet_client::rights::is_viewer(&client) {
+        let cause = "a viewer may not read messages, which needs the role client or operator";
+        return Err(CtlError::refused(format!("subscribing to {topic}"), cause));
+    }
     let reader = match &history.name {
         Some(name) => client.open_subscriber(topic, name, start, timeout).await,
         None => client.read_topic(topic, start, timeout).await,

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use ringfleet_client::{AskError, RefusedReason, Session, TraceId};
+use ringfleet_client::{AskError, RefusedReason, Session, TraceId, rights};
 use ringfleet_config::traces::{Trace, Traces};
 use serde_json::json;
 
-use crate::app::App;
+use crate::app::{App, executed};
 use crate::args::duration;
 use crate::cmd::tell::{TellArgs, begin, fields, open_session};
 use crate::error::{CtlError, CtlResult, chain};
@@ -94,7 +94,8 @@ pub async fn run(app: &App, verb: &TraceVerb) -> CtlResult {
             let cluster = app.cluster()?;
             let session = open_session(&cluster).await.map_err(|error| error.during(format!("reading trace {id}")))?;
             let trace = Traces::new(&cluster.client).read(&session, *id, &|_| true, cluster.time_left()).await;
-            print(app, &trace, "it was never traced, or has left the nodes' buffers", chrome.as_deref())
+            let why = "it was never traced, has left the nodes' buffers, or is in no set that the certificate may read";
+            print(app, &trace, why, chrome.as_deref())
         }
         TraceVerb::List { set, limit } => list(app, set.as_deref(), *limit).await,
         #[cfg(feature = "otlp")]
@@ -109,6 +110,7 @@ async fn send(app: &App, args: &TellArgs, wait: Duration, chrome: Option<&Path>)
     let fields = fields(args).map_err(|error| error.during(&attempt))?;
     let cluster = app.cluster()?;
     let (message, _, session) = begin(app, &cluster, args, &fields).await.map_err(|error| error.during(&attempt))?;
+    check_own(&attempt, &message.set.name)?;
     let trace = session.begin_trace();
     let id = trace.id();
     // As an ask, so that a reply has somewhere to go. Its outcome is in the trace, and a deferred one may never come.
@@ -119,6 +121,7 @@ async fn send(app: &App, args: &TellArgs, wait: Duration, chrome: Option<&Path>)
         asked = &mut asking => asked.map(drop),
         Ok(()) = session.flush() => Ok(()),
     };
+    let is_refused = matches!(asked, Err(AskError::Refused(_)));
     let why = match asked {
         // A dead letter has a span.
         Err(error @ AskError::Refused(RefusedReason::Verdict(_))) => chain(&error),
@@ -129,7 +132,12 @@ async fn send(app: &App, args: &TellArgs, wait: Duration, chrome: Option<&Path>)
         _ => "its message was not recorded in time".to_owned(),
     };
     let trace = settled(app, &traces, &session, id, wait).await;
-    print(app, &trace, &why, chrome)
+    let printed = print(app, &trace, &why, chrome);
+    if is_refused { printed } else { printed.map_err(|error| executed(error, "the message was handled")) }
+}
+
+fn check_own(attempt: &str, set: &str) -> CtlResult {
+    rights::check_own(set, "reads of its traces").map_err(|reason| CtlError::refused(attempt, reason))
 }
 
 /// Reads a trace until nothing more is to be expected within `wait`.
@@ -167,8 +175,9 @@ async fn list(app: &App, set: Option<&str>, limit: u32) -> CtlResult {
     let (cluster, attempt) = (app.cluster()?, "listing traces");
     let session = open_session(&cluster).await.map_err(|error| error.during(attempt))?;
     if let Some(name) = set.filter(|name| session.directory().sets.iter().all(|set| set.name != *name)) {
-        return Err(CtlError::refused(attempt, format!("no set `{name}`")));
+        return Err(CtlError::refused(attempt, rights::no_set(&cluster.client, name)));
     }
+    set.map_or(Ok(()), |name| check_own(attempt, name))?;
     let (spans, gaps) = Traces::new(&cluster.client).latest(&session, set, limit, cluster.time_left()).await;
     out::print(app.global.output, &json!({ "traces": spans, "gaps": gaps }), |_| {
         text::list(&spans) + &text::gaps(&gaps)
