@@ -11,6 +11,7 @@ use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 use ringfleet_tests::wallet::{BUILD_VARIABLE, Balance, Deposit, Wallet};
 use tokio::process::Command;
 
+use crate::access::says;
 use crate::support::{BINARY, run};
 
 const KEYS: u64 = 24;
@@ -86,6 +87,35 @@ fn new_handlers_and_new_fields_keep_state_and_timers_and_a_lossy_change_is_refus
                 Ok(balance.reminders == rounds.get())
             };
             cluster.until("every timer has fired", complete).await?;
+        }
+        cluster.stop().await
+    });
+}
+
+#[test]
+fn the_apply_that_a_new_field_needs_after_a_full_stop_succeeds_when_the_set_serves() {
+    run(async |env| {
+        let folder = tempfile::tempdir()?;
+        let launcher = folder.path().join("launch.sh");
+        let install = |build: u32| std::fs::write(&launcher, format!("export {BUILD_VARIABLE}={build}; exec \"$@\""));
+        install(1)?;
+        let ip = IpAddr::from(Ipv4Addr::LOCALHOST);
+        let host = Host { ip, proxy_ip: ip, wrap: vec!["sh".into(), launcher.display().to_string()] };
+        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            (config.coordinators, config.nodes, config.workers, config.hosts) = (1, 1, 1, vec![host; 2]);
+        })
+        .await?;
+        std::fs::write(cluster.local.folder().join("set.yaml"), MANIFEST.replace("6}", "6, durability: journal}"))?;
+        let deposit = r#"ask test.wallet 1 Deposit {"amount":5,"remind_ms":3600000}"#;
+        for (build, change, total) in [(1, "created", "total: 5"), (3, "changed", "total: 10")] {
+            if build > 1 {
+                install(build)?;
+                cluster.local.stop("n1", PATIENCE).await?;
+                cluster.local.start_and_wait("n1", env.now() + PATIENCE).await?;
+            }
+            says(&cluster, "--deadline 50s apply -f set.yaml", 0, change).await?;
+            says(&cluster, "get sets -o json", 0, r#""in_effect": 6"#).await?;
+            says(&cluster, deposit, 0, total).await?;
         }
         cluster.stop().await
     });

@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::Args;
 use ringfleet_client::topics::{TopicChange, TopicSpec};
 use ringfleet_proto::control::tenants::full_name;
-use ringfleet_proto::control::{ActorSet, AdminAnswer, PlacementPolicy, SetChange, SetDefinition, SetState};
+use ringfleet_proto::control::{ActorSet, AdminAnswer, PlacementPolicy, SetChange, SetDefinition, SetInfo, SetState};
 use serde::Serialize;
 
-use crate::app::{App, Cluster, unexpected};
-use crate::cmd::migrate::rebalance::wait_moved;
+use crate::app::{App, Cluster, executed, unexpected};
+use crate::cmd::migrate::rebalance::wait_still;
 use crate::cmd::topic;
 use crate::document;
 use crate::error::{CtlError, CtlResult, Exit};
@@ -175,12 +175,30 @@ fn applying(name: &str, place: &str) -> String {
 /// Waits for the migrations that a change causes, which do not count against the deadline, and then until every shard takes messages.
 pub(crate) async fn wait_placed(cluster: &Cluster, name: &str, change: SetChange) -> CtlResult {
     let left = cluster.time_left();
-    if change == SetChange::Changed {
-        wait_moved(cluster, &format!("migrating {name}"), Some(name), MOVE_TIMEOUT).await?;
+    let anew =
+        || Cluster { client: cluster.client.clone(), env: cluster.env.clone(), deadline: cluster.env.now() + left };
+    let waiting = async {
+        // A set whose group recovers, or waits for a checkpoint, moves no shard until it serves.
+        if change == SetChange::Changed && !wait_migrated(cluster, name).await? {
+            wait_in_effect(&anew(), name).await?;
+            wait_migrated(&anew(), name).await?;
+        }
+        wait_in_effect(&anew(), name).await
+    };
+    waiting.await.map_err(|error| match error.exit {
+        Exit::Refused => executed(error, "the change is applied"),
+        _ => error,
+    })
+}
+
+/// Fails if shards of a set that serves should move and cannot. Returns whether it serves.
+async fn wait_migrated(cluster: &Cluster, name: &str) -> CtlResult<bool> {
+    let attempt = format!("migrating {name}");
+    let serving = wait_still(cluster, &attempt, Some(name), MOVE_TIMEOUT).await?.pop().filter(|it| it.in_effect > 0);
+    match serving {
+        Some(SetInfo { pending: 0, placement_problem: Some(problem), .. }) => Err(CtlError::failed(attempt, problem)),
+        serving => Ok(serving.is_some()),
     }
-    let cluster =
-        Cluster { client: cluster.client.clone(), env: cluster.env.clone(), deadline: cluster.env.now() + left };
-    wait_in_effect(&cluster, name).await
 }
 
 /// Waits until every shard of the set takes messages.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use ringfleet_proto::control::{AdminAnswer, AdminVerb};
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, SetInfo};
 use serde_json::json;
 
 use super::wait::{WaitArgs, Waiter, shards};
@@ -56,14 +56,25 @@ pub async fn run(app: &App, args: &RebalanceArgs) -> CtlResult {
 
 /// Waits until no shard of the set, or of any set, is moving or queued to. Fails if some should move and cannot.
 pub async fn wait_moved(cluster: &Cluster, attempt: &str, set: Option<&str>, timeout: Duration) -> CtlResult {
+    let sets = wait_still(cluster, attempt, set, timeout).await?;
+    let problem = sets.into_iter().filter(|info| info.pending == 0).find_map(|info| info.placement_problem);
+    problem.map_or(Ok(()), |problem| Err(CtlError::failed(attempt, problem)))
+}
+
+/// The same, but returns the sets with whatever problems they have then.
+pub(crate) async fn wait_still(
+    cluster: &Cluster,
+    attempt: &str,
+    set: Option<&str>,
+    timeout: Duration,
+) -> CtlResult<Vec<SetInfo>> {
     let mut waiter = Waiter::new(cluster, timeout);
     loop {
         let mut sets = query::sets(&waiter.cluster).await?;
         sets.retain(|info| set.is_none_or(|name| name == info.document.metadata.name));
         let moving = sets.iter().map(|info| info.moving).sum();
         if moving == 0 {
-            let problem = sets.into_iter().filter(|info| info.pending == 0).find_map(|info| info.placement_problem);
-            return problem.map_or(Ok(()), |problem| Err(CtlError::failed(attempt, problem)));
+            return Ok(sets);
         }
         waiter.pause(attempt, format!("{} left to move", shards(moving))).await?;
     }
