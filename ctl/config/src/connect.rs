@@ -156,7 +156,7 @@ pub fn call_error(attempt: &str, error: &CallError) -> CtlError {
 
 /// Whether another role would help. Every refusal of access has the same code.
 fn is_for_role(refusal: &str) -> bool {
-    !refusal.ends_with("revoked") && ![", which is ", "may not act for tenant"].iter().any(|it| refusal.contains(it))
+    refusal.contains("` may not ") && ![", which is ", "may not act for tenant"].iter().any(|it| refusal.contains(it))
 }
 
 /// An answer of another kind than was asked for: the coordinator is of another version.
