@@ -4,6 +4,7 @@ mod border;
 mod handlers;
 mod identity;
 mod limits;
+mod rights;
 
 use std::fs;
 use std::path::Path;
