@@ -95,6 +95,19 @@ impl TopicInfo {
         let shared = self.restored_from.iter().find(|(left, _)| *left == timeline).map(|(_, end)| offset.min(*end));
         if timeline == self.timeline { Some(offset) } else { shared }
     }
+
+    /// The timeline in which the message at `offset` was published, or the oldest one that the topic remembers.
+    #[must_use]
+    pub fn timeline_of(&self, offset: u64) -> u64 {
+        self.restored_from.iter().find(|(_, end)| offset < *end).map_or(self.timeline, |(timeline, _)| *timeline)
+    }
+
+    /// The ID of the message at `offset`, such as `3fa81c09be42-0-17`. No other message has it, also after a restore or in a topic that
+    /// is declared again. A message that survives a restore keeps it.
+    #[must_use]
+    pub fn event_id(&self, offset: u64) -> String {
+        format!("{:x}-{:x}-{offset}", self.id, self.timeline_of(offset))
+    }
 }
 
 wire! {
@@ -441,5 +454,22 @@ impl ReadReply {
         let (length, rest) = reply.split_first_chunk()?;
         let (cbor, envelopes) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
         Some((from_cbor(cbor).ok()?, envelopes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_id_changes_exactly_where_an_offset_means_another_message() {
+        let topic = |id, timeline, restored_from: &[(u64, u64)]| {
+            let topic = TopicInfo { id, timeline, restored_from: restored_from.to_vec(), ..TopicInfo::default() };
+            [4, 5, 9].map(|offset| topic.event_id(offset))
+        };
+        assert_eq!(topic(0xa, 0, &[]), ["a-0-4", "a-0-5", "a-0-9"]);
+        assert_eq!(topic(0xb, 0, &[]), ["b-0-4", "b-0-5", "b-0-9"]);
+        assert_eq!(topic(0xa, 0xc, &[(0, 5)]), ["a-0-4", "a-c-5", "a-c-9"]);
+        assert_eq!(topic(0xa, 0xd, &[(0, 5), (0xc, 9)]), ["a-0-4", "a-c-5", "a-d-9"]);
     }
 }
