@@ -19,14 +19,36 @@ rendered() { jq -cr ".[] | select(.kind == \"$1\" and .metadata.name == \"ringfl
 
 container='.spec.template.spec.containers[0]'
 
-step "nodes get a memory limit if asked, and with the ctl pod what the store needs"
-render --set node.limitMemory=true | to_json >"$scratch/all.json"
-prints '{"memory":"1Gi"}' rendered StatefulSet node "$container.resources.limits"
+step "a new install limits the nodes' memory, and an upgrade keeps what the release has"
+limit() { to_json | jq -r ".[] | select(.kind == \"StatefulSet\" and .metadata.name == \"ringfleet-node\") | $container.resources.limits.memory"; }
+installed() { render --set "$1" | limit; }
+# upgraded INSTALLED_WITH UPGRADED_WITH
+upgraded() {
+    render --set "$1" | to_json >"$scratch/release.json"
+    tests/with_release.py "$scratch/release.json" helm template test "${chart[@]}" --set "$2" \
+        --is-upgrade --dry-run=server --disable-openapi-validation --skip-crds 2>/dev/null | limit
+}
+prints 1Gi installed node.gpus=0
+prints null installed node.limitMemory=false
+prints 256Gi installed node.gpus=2
+prints 128Gi installed node.gpus=1,node.resources.requests.memory=130G
+prints 0.5Ti installed node.gpus=1,node.resources.requests.memory=0.5Ti
+prints 1Gi upgraded node.gpus=0 node.gpus=0
+prints 128Gi upgraded node.gpus=1 node.gpus=1
+# Release 5e14d803 rendered what `false` does.
+prints null upgraded node.limitMemory=false node.gpus=0
+prints null upgraded node.limitMemory=false node.limitMemory=true,node.gpus=1
+prints 1Gi upgraded node.limitMemory=false node.limitMemory=true
+warnings() {
+    tests/with_release.py "$scratch/release.json" helm install test helm/ringfleet --set "image.repository=example.com/ringfleet,$1" \
+        --dry-run=client | awk '/no memory limit/ { count++ } END { print count + 0 }'
+}
+prints 0 warnings node.gpus=0
+prints 1 warnings node.limitMemory=false
+
+step "nodes and the ctl pod get what the store needs"
+render | to_json >"$scratch/all.json"
 prints null rendered StatefulSet node .spec.template.spec.serviceAccountName
-for setting in node.gpus=0 node.limitMemory=true,node.gpus=1; do
-    render --set "$setting" | to_json >"$scratch/all.json"
-    prints null rendered StatefulSet node "$container.resources.limits.memory"
-done
 render --set node.limitMemory=true,node.resources.limits.memory=3Gi | to_json >"$scratch/all.json"
 prints 3Gi rendered StatefulSet node "$container.resources.limits.memory"
 render --values tests/keyless-store.yaml --set node.limitMemory=true | to_json >"$scratch/all.json"

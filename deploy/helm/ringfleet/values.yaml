@@ -80,8 +80,11 @@ node:
   # Message queues may use a quarter of the memory limit. A CPU limit would throttle the polling threads.
   resources:
     requests: {cpu: 200m, memory: 1Gi}
-  # Makes the memory request the limit too, unless resources has one or the pods have GPUs.
-  limitMemory: false
+  # Makes the memory request the limit too, unless resources has one: true, false or auto.
+  # auto does so in a new install, and an upgrade keeps that choice. With GPUs, true means auto.
+  limitMemory: auto
+  # That limit is at least this much for each GPU of a pod. A recovery holds a GPU's durable actors in host memory.
+  memoryPerGpuGiB: 128
   # For nodes and the ctl pod, to reach the bucket without static keys. Default: that of the namespace.
   serviceAccount:
     create: false

@@ -32,6 +32,9 @@ kind: StatefulSet
 metadata: {{- $metadata | nindent 2 }}
   annotations:
     ringfleet.io/cluster: {{ include "ringfleet.cluster" $root | quote }}
+    {{- if and (eq $role "node") (include "ringfleet.limitsMemory" $root) }}
+    ringfleet.io/limit-memory: "true"
+    {{- end }}
 spec:
   serviceName: ringfleet-{{ $role }}
   replicas: {{ $values.replicas }}

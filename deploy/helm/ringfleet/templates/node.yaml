@@ -4,10 +4,8 @@
 {{- end }}
 
 {{- /* Without a limit, a node sizes its queues by the host's memory, and the kubelet evicts it without a drain. */}}
-{{- if and $values.limitMemory (not $values.gpus) }}
-  {{- with dig "requests" "memory" "" ($values.resources | default dict) }}
-    {{- $_ := merge $values (dict "resources" (dict "limits" (dict "memory" .))) }}
-  {{- end }}
+{{- with include "ringfleet.memoryLimit" . }}
+  {{- $_ := merge $values (dict "resources" (printf `{"limits": {"memory": %s}}` . | fromJson)) }}
 {{- end }}
 
 {{- $devices := print "cpu:" $values.cpuWorkers }}
