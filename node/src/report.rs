@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, STATE_BYTES_MAX};
 use ringfleet_actor::{FieldDescriptor, FieldType, KindDescriptor, TypeDescriptor, TypeRegistry};
 use ringfleet_gpu::process::Facts;
@@ -102,6 +103,20 @@ pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
         report.set_large_fields(Some(kind.name), kind.bytes, large_fields(kind.fields));
     }
     report
+}
+
+/// The part of a type's report that describes its messages in the topic with this tag.
+pub(crate) fn published_part(ty: &'static TypeDescriptor, tag: u32) -> TypeReport {
+    let TypeReport { mut topics, mut replies, mut enums, mut shapes, .. } = type_report(ty);
+    topics.retain(|topic| fnv1a32(topic.name.as_bytes()) == tag);
+    replies.retain(|message| topics.iter().any(|topic| topic.kind == message.kind));
+    let is_needed = |path: &str| {
+        let owner = path.trim_start_matches('#').split("::").next();
+        replies.iter().any(|message| Some(message.name.as_str()) == owner)
+    };
+    enums.retain(|path, _| is_needed(path));
+    shapes.retain(|path, _| is_needed(path));
+    TypeReport { topics, replies, enums, shapes, ..TypeReport::default() }
 }
 
 fn message(kind: &KindDescriptor) -> MessageReport {

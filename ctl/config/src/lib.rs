@@ -11,6 +11,8 @@ pub mod error;
 #[doc(hidden)]
 pub mod keys;
 #[doc(hidden)]
+pub mod schemas;
+#[doc(hidden)]
 pub mod traces;
 #[doc(hidden)]
 pub mod user_dirs;

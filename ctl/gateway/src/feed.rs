@@ -5,8 +5,9 @@ use std::sync::Arc;
 use axum::http::request::Parts;
 use ringfleet_abi::Hlc;
 use ringfleet_client::{KeyType, Session, Subscription, WhenSlow};
-use ringfleet_config::by_name::{NamedSet, check_topic, undecoded};
+use ringfleet_config::by_name::{NamedSet, check_topic};
 use ringfleet_config::keys;
+use ringfleet_config::schemas::{self, Schemas};
 use ringfleet_records::Key;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -100,6 +101,7 @@ pub struct Feed {
     subscriber: Subscriber,
     session: Session,
     subscription: Subscription,
+    schemas: Schemas,
 }
 
 impl Feed {
@@ -109,7 +111,8 @@ impl Feed {
         let session = call.session().await?;
         check_topic(&call.tenant.client, topic, call.time_left() / 2).await?;
         let subscription = session.subscribe(topic, when_slow, call.time_left()).await;
-        Ok(Self { subscriber, session, subscription: subscription.map_err(|error| Code::Unavailable.because(error))? })
+        let subscription = subscription.map_err(|error| Code::Unavailable.because(error))?;
+        Ok(Self { schemas: Schemas::new(topic, subscriber.shared.options.timeout), subscriber, session, subscription })
     }
 
     /// The next event. After an error the feed has ended.
@@ -124,10 +127,13 @@ impl Feed {
         };
         let (shared, kind, payload) = (&self.subscriber.shared, published.kind, &published.message);
         let timeout = shared.options.timeout;
-        // The set may have been deleted since it published.
+        // The set may have been deleted since it published, or not be the gateway's to see.
         let (set, key_type, (message, fields)) = match NamedSet::with_id(&self.session, published.set, timeout).await {
             Ok(set) => (set.view.name.clone(), set.key_type, set.decode(kind, payload)),
-            Err(_) => (published.set.to_string(), KeyType::Number, undecoded(kind, payload)),
+            Err(_) => {
+                let schema = self.schemas.of_live(&self.subscriber.tenant.client, kind, payload).await;
+                (published.set.to_string(), KeyType::Number, schemas::decode(schema.as_deref(), kind, payload))
+            }
         };
         shared.metrics.messages.inc();
         let key = keys::of_publisher(&mut self.subscription, &published, key_type, timeout).await;

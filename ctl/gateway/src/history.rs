@@ -6,8 +6,9 @@ use std::time::Duration;
 use std::vec::IntoIter;
 
 use ringfleet_client::topics::{Record, Start, TopicError, TopicReader};
-use ringfleet_config::by_name::{LookupError, NamedSet, undecoded};
+use ringfleet_config::by_name::LookupError;
 use ringfleet_config::error::chain;
+use ringfleet_config::schemas::{self, Schemas};
 use ringfleet_records::Key;
 
 use crate::call::Call;
@@ -59,8 +60,7 @@ pub struct History {
     subscriber: Subscriber,
     reader: TopicReader,
     records: IntoIter<Record>,
-    /// The set of the last of these records. `None` inside if it is deleted.
-    publisher: Option<(String, Option<NamedSet>)>,
+    schemas: Schemas,
 }
 
 impl History {
@@ -84,7 +84,8 @@ impl History {
         }
         let position = Position { topic_id: info.id, timeline: info.timeline, offset };
         reader.seek(offset);
-        Ok(Self { position, subscriber, reader, records: IntoIter::default(), publisher: None })
+        let schemas = Schemas::new(topic, subscriber.shared.options.timeout);
+        Ok(Self { position, subscriber, reader, records: IntoIter::default(), schemas })
     }
 
     /// The next message and its offset. After an error the history has ended.
@@ -96,31 +97,18 @@ impl History {
                 break record;
             }
             self.records = self.subscriber.wait(self.reader.read(POLL)).await??.into_iter();
-            (self.position.timeline, self.publisher) = (self.reader.info().timeline, None);
+            self.position.timeline = self.reader.info().timeline;
         };
-        let publisher = match self.publisher.take() {
-            Some((name, set)) if *name == *record.set => (name, set),
-            _ => (record.set.to_string(), self.find(&record.set).await?),
-        };
-        let (name, set) = self.publisher.insert(publisher);
-        let text = record.key_text.as_deref().map(str::to_owned);
-        let (key, (message, fields)) = match set {
-            Some(set) => (Key::new(set.key_type, record.key, text), set.decode(record.kind, &record.message)),
-            None => (Key { hash: record.key, text }, undecoded(record.kind, &record.message)),
-        };
+        // A lookup that fails ends the history, so that the caller does not move past a message without its fields.
+        let client = &self.subscriber.tenant.client;
+        let schema = self.schemas.of_record(client, &record).await.map_err(LookupError::from)?;
+        let key_type = self.schemas.key_type(client, self.reader.info(), &record).await.map_err(LookupError::from)?;
+        let (name, key) =
+            (record.set.to_string(), Key::new(key_type, record.key, record.key_text.as_deref().map(str::to_owned)));
+        let (message, fields) = schemas::decode(schema.as_deref(), record.kind, &record.message);
         self.position.offset = record.offset + 1;
         self.subscriber.shared.metrics.messages.inc();
-        Ok((record.offset, Message { set: name.clone(), key, timestamp: record.timestamp, message, fields }))
-    }
-
-    /// A set that cannot be looked up now ends the history, so that the caller does not move past a message without its fields.
-    async fn find(&mut self, set: &str) -> ApiResult<Option<NamedSet>> {
-        let Subscriber { shared, tenant, .. } = &self.subscriber;
-        let session = tenant.sessions.shared(shared.options.timeout).await?;
-        match NamedSet::find(&tenant.client, &session, set, shared.options.timeout).await {
-            Err(LookupError::UnknownSet(_)) => Ok(None),
-            found => Ok(Some(found?)),
-        }
+        Ok((record.offset, Message { set: name, key, timestamp: record.timestamp, message, fields }))
     }
 }
 

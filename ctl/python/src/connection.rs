@@ -224,7 +224,7 @@ impl Connection {
         Ok(Pending::new(async move {
             check_topic(cluster.session.client(), &topic, cluster.timeout).await?;
             let events = cluster.session.subscribe(&topic, when_slow, cluster.timeout).await?;
-            Ok(Output::of(Subscription::new(cluster, events)))
+            Ok(Output::of(Subscription::new(cluster, &topic, events)))
         }))
     }
 

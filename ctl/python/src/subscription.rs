@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
 use ringfleet_client::{Event, KeyType, Published};
-use ringfleet_config::by_name::{NamedSet, undecoded};
+use ringfleet_config::by_name::NamedSet;
 use ringfleet_config::keys;
+use ringfleet_config::schemas::Schemas;
 use tokio::sync::watch;
 
 use crate::connection::Cluster;
@@ -32,11 +33,12 @@ struct Source {
     events: ringfleet_client::Subscription,
     /// Received and not yet decoded: decoding may wait for the publisher's actor type and key.
     current: Option<Event>,
+    schemas: Schemas,
 }
 
 impl Subscription {
-    pub fn new(cluster: Arc<Cluster>, events: ringfleet_client::Subscription) -> Self {
-        let source = Some(Source { events, current: None }).into();
+    pub fn new(cluster: Arc<Cluster>, topic: &str, events: ringfleet_client::Subscription) -> Self {
+        let source = Some(Source { events, current: None, schemas: Schemas::new(topic, cluster.timeout) }).into();
         Self(Arc::new(Inner { cluster, source, decoded: Mutex::default(), closing: watch::Sender::new(false) }))
     }
 }
@@ -76,13 +78,13 @@ impl Subscription {
 impl Inner {
     async fn fill(&self) -> Result<bool> {
         let mut source = self.source.lock().await;
-        let Some(Source { events, current }) = &mut *source else { return Ok(false) };
+        let Some(Source { events, current, schemas }) = &mut *source else { return Ok(false) };
         if current.is_none() && lock(&self.decoded).is_empty() {
             *current = Some(events.next().await?);
         }
         while let Some(event) = current.as_ref() {
             let output = match event {
-                Event::Message(published) => self.decode(events, published).await,
+                Event::Message(published) => self.decode(events, schemas, published).await,
                 Event::Gap(gap) => Output::of((gap.reason.name(), gap.missed)),
             };
             let mut decoded = lock(&self.decoded);
@@ -93,15 +95,20 @@ impl Inner {
         Ok(true)
     }
 
-    async fn decode(&self, events: &mut ringfleet_client::Subscription, published: &Published) -> Output {
+    async fn decode(
+        &self,
+        events: &mut ringfleet_client::Subscription,
+        schemas: &mut Schemas,
+        published: &Published,
+    ) -> Output {
         let Published { set, timestamp, kind, message: payload, .. } = published;
         let (set, key_type, (message, fields)) =
             match NamedSet::with_id(&self.cluster.session, *set, self.cluster.timeout).await {
                 Ok(set) => (set.view.name.clone(), set.key_type, Fields::of_message(&set, *kind, payload)),
-                // The set may have been deleted since it published.
+                // The set may have been deleted since it published, or not be this client's to see.
                 Err(_) => {
-                    let (message, value) = undecoded(*kind, payload);
-                    (set.to_string(), KeyType::Number, (message, Fields { value, shapes: Vec::new() }))
+                    let schema = schemas.of_live(self.cluster.session.client(), *kind, payload).await;
+                    (set.to_string(), KeyType::Number, Fields::of_published(schema.as_deref(), *kind, payload))
                 }
             };
         let key = keys::of_publisher(events, published, key_type, self.cluster.timeout).await;

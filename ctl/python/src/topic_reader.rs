@@ -1,13 +1,10 @@
 //! A reader of a durable topic. Python keeps the position and passes it to each read, so a cancelled one loses nothing.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use pyo3::prelude::*;
 use ringfleet_client::topics::{Record, Start, TopicError, TopicInfo};
-use ringfleet_config::by_name::undecoded;
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, TypedField};
-use ringfleet_records::Layout;
+use ringfleet_config::schemas::Schemas;
 
 use crate::connection::Cluster;
 use crate::error::{Error, Kind, Result};
@@ -26,14 +23,7 @@ struct Inner {
 
 struct Source {
     reader: ringfleet_client::topics::TopicReader,
-    /// By kind and size; `None` if no live actor type describes such a message.
-    messages: BTreeMap<(u16, usize), Option<Described>>,
-}
-
-struct Described {
-    name: String,
-    layout: Layout,
-    shapes: Vec<TypedField>,
+    schemas: Schemas,
 }
 
 impl From<TopicError> for Error {
@@ -62,7 +52,7 @@ pub async fn open(cluster: Arc<Cluster>, topic: String, name: Option<String>, st
         None => client.read_topic(&topic, start, cluster.timeout).await?,
     };
     let (offset, bounds) = (reader.offset(), bounds(reader.info()).into());
-    let source = Source { reader, messages: BTreeMap::new() }.into();
+    let source = Source { reader, schemas: Schemas::new(&topic, cluster.timeout) }.into();
     Ok(Output::of((TopicReader(Arc::new(Inner { cluster, source, bounds })), offset)))
 }
 
@@ -100,34 +90,10 @@ impl TopicReader {
 
 impl Source {
     async fn decode(&mut self, cluster: &Cluster, record: Record) -> Result<Output> {
+        let schema = self.schemas.of_record(cluster.session.client(), &record).await.map_err(TopicError::from)?;
         let Record { offset, set, key, key_text, timestamp, kind, message, .. } = record;
-        let id = (kind, message.len());
-        if !self.messages.contains_key(&id) {
-            let described = describe(cluster, &self.reader.info().spec.name, id).await?;
-            self.messages.insert(id, described);
-        }
-        let decoded = self.messages[&id].as_ref().and_then(|known| {
-            Some((
-                known.name.clone(),
-                Fields { value: known.layout.decode(&message).ok()?, shapes: known.shapes.clone() },
-            ))
-        });
-        let (name, fields) = decoded.unwrap_or_else(|| {
-            let (name, value) = undecoded(kind, &message);
-            (name, Fields { value, shapes: Vec::new() })
-        });
+        let (name, fields) = Fields::of_published(schema.as_deref(), kind, &message);
         let key = key_text.map_or(ShownKey::Number(key), |text| ShownKey::Text(text.to_string()));
         Ok(Output::of((name, fields, set.to_string(), key, timestamp.0, offset)))
     }
-}
-
-/// The publisher's set may be gone, so any actor type with such a message describes it.
-async fn describe(cluster: &Cluster, topic: &str, (kind, bytes): (u16, usize)) -> Result<Option<Described>> {
-    let answer = cluster.client()?.call(AdminVerb::Types, cluster.timeout).await.map_err(TopicError::from)?;
-    let AdminAnswer::Types(types) = answer else { return Ok(None) };
-    Ok(types.iter().map(|ty| &ty.report).find_map(|ty| {
-        let message = ty.published(topic, kind)?;
-        let layout = Some(Layout::of_message(ty, message)).filter(|layout| layout.bytes() == bytes)?;
-        Some(Described { name: message.name.clone(), layout, shapes: ty.message_fields(message) })
-    }))
 }

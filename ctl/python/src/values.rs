@@ -7,6 +7,7 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyMapping, PyString, PyTuple};
 use ringfleet_config::by_name::NamedSet;
+use ringfleet_config::schemas::{self, Schema};
 use ringfleet_proto::control::{Scalar, Shape, TypedField};
 use ringfleet_records::{Key, floats};
 use serde_json::{Map, Number, Value};
@@ -92,6 +93,12 @@ impl Fields {
         let (name, value) = set.decode(kind, payload);
         let shapes = set.sent(kind).map(|message| set.ty.message_fields(message)).unwrap_or_default();
         (name, Self { value, shapes })
+    }
+
+    /// The same for a published message, without its set.
+    pub fn of_published(schema: Option<&Schema>, kind: u16, payload: &[u8]) -> (String, Self) {
+        let (name, value) = schemas::decode(schema, kind, payload);
+        (name, Self { value, shapes: schema.map(|schema| schema.fields.clone()).unwrap_or_default() })
     }
 }
 

@@ -10,8 +10,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfleet_abi::{ActorKey, Hlc};
+use ringfleet_abi::{ActorKey, Hlc, SetId};
 use ringfleet_actor::AnyMessage;
+use ringfleet_proto::control::TypeReport;
 use ringfleet_proto::control::durability::RestoreRequest;
 use ringfleet_proto::control::topics::{StoredTopic, TopicAnswer, TopicLog, TopicVerb};
 pub use ringfleet_proto::control::topics::{SubscriberInfo, TopicChange, TopicInfo, TopicSpec};
@@ -143,6 +144,21 @@ pub struct Record {
     pub kind: u16,
     /// The bytes of the message.
     pub message: Vec<u8>,
+    #[doc(hidden)]
+    pub origin: Arc<Origin>,
+}
+
+/// What a segment says of one set's messages.
+#[doc(hidden)]
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Origin {
+    /// The ID that the set had then.
+    pub set: SetId,
+    /// Whether any of the publishers' keys has a text.
+    pub has_texts: bool,
+    /// Absent if a node of release 5e14d803 has written or read the segment.
+    pub schema: Option<TypeReport>,
 }
 
 impl Record {

@@ -6,6 +6,7 @@
 use super::access::Verb;
 use super::durability::{GROUP_DEFAULT, RestoreRequest};
 use super::encoding::{from_cbor, to_cbor};
+use super::report::TypeReport;
 
 /// The most durable topics in a cluster.
 pub const TOPICS_MAX: usize = 128;
@@ -385,6 +386,9 @@ wire! {
         /// The texts of the keys that have published them. A key is the hash of its text.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub key_texts: Vec<String>,
+        /// What its actor type publishes to the topic, so that the messages can be read when the set and its build are gone.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub schema: Option<TypeReport>,
     }
 }
 

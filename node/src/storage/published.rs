@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use ringfleet_actor::TypeRegistry;
 use ringfleet_proto::control::durability::{CheckpointManifest, GroupEvent};
 use ringfleet_proto::control::topics::{Entry, Folder, Publisher, Segment};
 use ringfleet_proto::dictionary::texts;
@@ -23,8 +24,8 @@ const RETRY_FOR: Duration = Duration::from_secs(10);
 /// A segment that the coordinator has not heard of.
 pub(super) struct Unreported {
     sealed: Sealed,
-    /// The names of its publishers' sets, by id.
-    names: BTreeMap<u16, String>,
+    /// The names of its publishers' sets and of their actor types, by id.
+    names: BTreeMap<u16, (String, String)>,
 }
 
 /// Oldest first. The protocol bounds it.
@@ -33,14 +34,22 @@ pub(super) type Outbox = watch::Sender<VecDeque<Arc<Unreported>>>;
 impl Unreported {
     pub(super) fn new(sealed: Sealed, view: &ringfleet_proto::control::NodeView) -> Arc<Self> {
         let sets = view.sets.iter().filter(|set| sealed.publishers.contains_key(&set.set_id()));
-        Arc::new(Self { names: sets.map(|set| (set.set, set.name.clone())).collect(), sealed })
+        Arc::new(Self {
+            names: sets.map(|set| (set.set, (set.name.clone(), set.actor_type.clone()))).collect(),
+            sealed,
+        })
     }
 
-    fn encode(&self) -> TopicSegment {
-        let publishers = self.sealed.publishers.iter().map(|(set, list)| Publisher {
-            set: set.0,
-            name: self.names.get(&set.0).cloned().unwrap_or_else(|| set.to_string()),
-            key_texts: texts(list).map(|text| String::from_utf8_lossy(text).into_owned()).collect(),
+    fn encode(&self, types: &TypeRegistry) -> TopicSegment {
+        let publishers = self.sealed.publishers.iter().map(|(set, list)| {
+            let names = self.names.get(&set.0);
+            let ty = names.and_then(|(_, actor_type)| types.by_name(actor_type));
+            Publisher {
+                set: set.0,
+                name: names.map_or_else(|| set.to_string(), |(name, _)| name.clone()),
+                key_texts: texts(list).map(|text| String::from_utf8_lossy(text).into_owned()).collect(),
+                schema: ty.map(|ty| crate::report::published_part(ty, self.sealed.folder.tag)),
+            }
         });
         TopicSegment::new(self.sealed.id, publishers.collect(), &self.sealed.messages)
     }
@@ -65,8 +74,8 @@ async fn store_batch(
 }
 
 async fn store_one(context: &Context, store: &Store, it: Arc<Unreported>) -> Result<(Folder, Segment), StoreError> {
-    let folder = it.sealed.folder;
-    let encoded = context.common.env.run_blocking(move || it.encode()).await;
+    let (folder, common) = (it.sealed.folder, context.common.clone());
+    let encoded = context.common.env.run_blocking(move || it.encode(&common.types)).await;
     store.write_topic_segment(&context.prefix, folder, &encoded).await?;
     Ok((folder, encoded.segment))
 }

@@ -6,7 +6,8 @@ use crate::{bounded, feed, fuzz};
 
 #[test]
 fn reads_of_topics() {
-    let publisher = Publisher { set: 1, name: "sales".to_owned(), key_texts: vec!["Zoë".to_owned()] };
+    let schema = Some(crate::control::type_report());
+    let publisher = Publisher { set: 1, name: "sales".to_owned(), key_texts: vec!["Zoë".to_owned()], schema };
     let seeds = [
         ReadCall { home: Home::default(), object: TopicObject::Page(3) }.encode(),
         ReadCall { home: Home::default(), object: TopicObject::Segment(Segment::default()) }.encode(),

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 use ringfleet_abi::SetId;
-use ringfleet_client::{Event, KeyType, Published, Session, Subscription, WhenSlow};
+use ringfleet_client::{Client, Event, KeyType, Published, Session, Subscription, WhenSlow};
 use ringfleet_config::keys;
+use ringfleet_config::schemas::{self, Schemas};
 use ringfleet_records::Layout;
 use serde_json::{Value, json};
 
@@ -71,7 +72,16 @@ pub async fn run(app: &App, args: &SubscribeArgs) -> CtlResult {
     let subscription = session.subscribe(&args.topic, when_slow, cluster.time_left()).await;
     let subscription = subscription.map_err(|error| stream_error(&attempt, &error))?;
     out::say(format_args!("subscribed to {}", args.topic));
-    let mut printer = Printer { app, session, topic: &args.topic, kinds: BTreeMap::new(), text: String::new() };
+    let schemas = Schemas::new(&args.topic, app.global.deadline);
+    let mut printer = Printer {
+        app,
+        client: &cluster.client,
+        session,
+        topic: &args.topic,
+        kinds: BTreeMap::new(),
+        schemas,
+        text: String::new(),
+    };
     let followed = printer.follow(subscription, args.count.unwrap_or(u64::MAX)).await;
     let written = out::write_text(&printer.text);
     app.env.sleep(UNSUBSCRIBE_TIME).await;
@@ -88,10 +98,13 @@ struct Kind {
 
 struct Printer<'a> {
     app: &'a App,
+    client: &'a Client,
     session: Session,
     topic: &'a str,
     /// By the publisher's set, its code and the message's kind.
     kinds: BTreeMap<(SetId, u64, u16), Kind>,
+    /// For publishers whose set is gone, or not the caller's to see.
+    schemas: Schemas,
     text: String,
 }
 
@@ -153,7 +166,14 @@ impl Printer<'_> {
         }
         let Kind { set, name, layout, key_type } = &self.kinds[&id];
         let key = keys::of_publisher(subscription, published, *key_type, timeout).await;
-        let fields = fields_of(layout.as_ref(), message);
+        let fields = layout.as_ref().filter(|it| it.bytes() == message.len()).and_then(|it| it.decode(message).ok());
+        let (name, fields) = match fields {
+            Some(fields) => (name.clone(), fields),
+            None => {
+                let schema = self.schemas.of_live(self.client, kind, message).await;
+                schemas::decode(schema.as_deref(), kind, message)
+            }
+        };
         if self.app.global.output == Format::Table {
             let _ = writeln!(self.text, "{}  {set}/{key}  {name} {fields}", time(timestamp));
             return Ok(());
@@ -167,13 +187,6 @@ impl Printer<'_> {
     fn value(&mut self, value: Value) -> CtlResult {
         write_value(&mut self.text, self.app.global.output, value)
     }
-}
-
-/// Without a matching description, as during a rollout, the bytes are all there is.
-pub(super) fn fields_of(layout: Option<&Layout>, message: &[u8]) -> Value {
-    let fields = layout.filter(|layout| layout.bytes() == message.len()).and_then(|layout| layout.decode(message).ok());
-    let hex = || message.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    fields.unwrap_or_else(|| json!({ "bytes": hex() }))
 }
 
 /// Appends a line of JSON or a YAML document.

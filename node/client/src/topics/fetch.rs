@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfleet_abi::SetId;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_abi::slots::Assembler;
 use ringfleet_link::{Alpn, Connection, Expect, Role};
@@ -11,7 +12,7 @@ use ringfleet_proto::control::MemberView;
 use ringfleet_proto::control::topics::{Entry, Home, Publisher, ReadCall, ReadReply, TopicObject};
 use ringfleet_proto::wire::streams::slots;
 
-use super::Record;
+use super::{Origin, Record};
 use crate::client::Client;
 
 const DIAL_LIMIT: Duration = Duration::from_secs(2);
@@ -93,15 +94,16 @@ impl Node {
 
 /// `None` unless the envelopes are as many messages as the entry says.
 fn records(entry: Entry, publishers: Vec<Publisher>, envelopes: &[u8]) -> Option<Vec<Record>> {
-    let mut sets = BTreeMap::<u16, (Arc<str>, HashMap<u64, Arc<str>>)>::new();
-    for Publisher { set, name, key_texts } in publishers {
+    let mut sets = BTreeMap::<u16, (Arc<str>, HashMap<u64, Arc<str>>, Arc<Origin>)>::new();
+    for Publisher { set, name, key_texts, schema } in publishers {
+        let origin = Arc::new(Origin { set: SetId(set), has_texts: !key_texts.is_empty(), schema });
         let texts = key_texts.into_iter().map(|text| (fnv1a64(text.as_bytes()), text.into()));
-        sets.insert(set, (name.into(), texts.collect()));
+        sets.insert(set, (name.into(), texts.collect(), origin));
     }
     let (mut assembler, mut records) = (Box::<Assembler>::default(), Vec::new());
     for slot in slots(envelopes) {
         let Some((first, payload)) = assembler.push(&slot) else { continue };
-        let (set, texts) = sets.get(&first.from_set)?;
+        let (set, texts, origin) = sets.get(&first.from_set)?;
         records.push(Record {
             offset: entry.offset + records.len() as u64,
             set: set.clone(),
@@ -110,6 +112,7 @@ fn records(entry: Entry, publishers: Vec<Publisher>, envelopes: &[u8]) -> Option
             timestamp: first.stamp(),
             kind: first.kind,
             message: payload.to_vec(),
+            origin: origin.clone(),
         });
     }
     (records.len() == entry.segment.messages as usize).then_some(records)

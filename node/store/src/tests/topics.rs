@@ -11,7 +11,7 @@ const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures
 const FOLDER: Folder = Folder { since: 3, tag: 0xa1e7 };
 
 fn publishers() -> Vec<Publisher> {
-    vec![Publisher { set: 3, name: "accounts".into(), key_texts: vec!["Zoë".into()] }]
+    vec![Publisher { set: 3, name: "accounts".into(), key_texts: vec!["Zoë".into()], schema: None }]
 }
 
 /// Nine short messages and a long one.

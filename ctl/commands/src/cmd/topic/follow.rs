@@ -1,20 +1,19 @@
 //! `ringfleet subscribe TOPIC --from OFFSET|--name NAME`
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Args;
-use ringfleet_client::KeyType;
 use ringfleet_client::topics::{Record, Start, TopicError, TopicReader};
-use ringfleet_records::{Key, Layout};
+use ringfleet_client::{Client, KeyType};
+use ringfleet_config::schemas::{self, Schemas};
+use ringfleet_records::Key;
 use serde_json::json;
 
 use super::explain;
-use crate::actor_types as types;
-use crate::app::App;
+use crate::app::{App, call_error};
 use crate::cmd::inspect::time;
-use crate::cmd::subscribe::{SubscribeArgs, fields_of, write_value};
+use crate::cmd::subscribe::{SubscribeArgs, write_value};
 use crate::cmd::watch::reader_is_gone;
 use crate::error::CtlResult;
 use crate::out::{self, Format, thousands};
@@ -61,7 +60,7 @@ pub(crate) async fn follow(app: &App, args: &SubscribeArgs) -> CtlResult {
     out::say(format_args!("reading {topic} from offset {offset}"));
     let end = if history.to_end { end } else { u64::MAX };
     let mut left = args.count.unwrap_or(u64::MAX);
-    let mut printer = Printer { app, topic, kinds: BTreeMap::new(), text: String::new() };
+    let mut printer = Printer { app, client: &client, schemas: Schemas::new(topic, timeout), text: String::new() };
     while left > 0 && reader.offset() < end && !reader_is_gone() {
         let before = reader.offset();
         let next = match reader.read(IDLE_INTERVAL).await {
@@ -95,34 +94,20 @@ async fn commit(reader: &mut TopicReader) -> Result<(), TopicError> {
 
 struct Printer<'a> {
     app: &'a App,
-    topic: &'a str,
-    /// The name and the layout of a message, by its kind and size.
-    kinds: BTreeMap<(u16, usize), (String, Option<Layout>)>,
+    client: &'a Client,
+    schemas: Schemas,
     text: String,
 }
 
 impl Printer<'_> {
-    /// The publisher's set may be gone, so any actor type with such a message describes it.
-    async fn look_up(&self, (kind, bytes): (u16, usize)) -> CtlResult<(String, Option<Layout>)> {
-        let reported = types::reported(&self.app.cluster()?).await?;
-        let described = reported.iter().filter_map(|ty| {
-            let report = ty.report.published(self.topic, kind)?;
-            Some((report.name.clone(), Some(Layout::of_message(&ty.report, report)).filter(|it| it.bytes() == bytes)))
-        });
-        Ok(described.max_by_key(|(_, layout)| layout.is_some()).unwrap_or_else(|| (format!("{kind:#06x}"), None)))
-    }
-
     async fn record(&mut self, record: &Record) -> CtlResult {
         let Record { offset, set, timestamp, message, .. } = record;
-        let id = (record.kind, message.len());
-        if !self.kinds.contains_key(&id) {
-            let described = self.look_up(id).await?;
-            self.kinds.insert(id, described);
-        }
-        let (name, layout) = &self.kinds[&id];
+        let schema = self.schemas.of_record(self.client, record).await;
+        let schema = schema.map_err(|error| call_error("looking up the publisher's type", &error))?;
         let key_type = if record.key_text.is_some() { KeyType::Text } else { KeyType::Number };
         let key = Key::new(key_type, record.key, record.key_text.as_deref().map(str::to_owned));
-        let (fields, format) = (fields_of(layout.as_ref(), message), self.app.global.output);
+        let ((name, fields), format) =
+            (schemas::decode(schema.as_deref(), record.kind, message), self.app.global.output);
         if format == Format::Table {
             let _ = writeln!(self.text, "{offset}  {}  {set}/{key}  {name} {fields}", time(*timestamp));
             return Ok(());
