@@ -256,9 +256,16 @@ impl ClusterState {
     // ---- topics ----
 
     fn with_topics<T>(&mut self, index: u64, call: impl FnOnce(&mut Topics, &mut topics::Context<'_>) -> T) -> T {
+        let rules = self.rules();
         let Self { changes, placement, groups, security, .. } = self;
-        let mut cx =
-            topics::Context { index, changes, members: placement.members(), groups, tenants: security.tenants() };
+        let mut cx = topics::Context {
+            index,
+            rules,
+            changes,
+            members: placement.members(),
+            groups,
+            tenants: security.tenants(),
+        };
         call(&mut self.topics, &mut cx)
     }
 
@@ -279,6 +286,7 @@ impl ClusterState {
         let Self { changes, placement, tables, topics, .. } = self;
         let outcome =
             self.security.execute(command, &mut security::Context { index, changes, placement, tables, topics })?;
+        self.topics.tenants_changed(self.security.tenants());
         if *self.security.tenants().reservations() != reserved {
             self.with_placement(index, Placement::reservations_changed);
         }

@@ -2,14 +2,18 @@
 //!
 //! | module | job |
 //! |---|---|
+//! | `orphans` | the subscribers of deleted topics |
 //! | `requests` | declarations, subscribers and restores |
 //! | `status` | what nodes, clients and operators are told |
 //!
 //! A topic's log changes only when a checkpoint of its group commits. Until then its new segments are the group's.
 
+mod orphans;
 mod requests;
 mod status;
 
+use self::orphans::Orphans;
+use crate::Rules;
 use crate::changes::Changes;
 use crate::groups::Groups;
 use crate::placement::Members;
@@ -63,12 +67,15 @@ record! {
         by_name: BTreeMap<String, Topic>,
         /// The last record that changed what nodes know of them.
         version: u64,
+        #[serde(default, skip_serializing_if = "Orphans::is_empty")]
+        orphans: Orphans,
     }
 }
 
 /// What the topics borrow to apply the record at `index`.
 pub(crate) struct Context<'a> {
     pub(crate) index: u64,
+    pub(crate) rules: Rules,
     pub(crate) changes: &'a mut Changes,
     pub(crate) members: &'a Members,
     /// A topic that comes or goes needs a new cut of its group.
@@ -83,6 +90,10 @@ impl Topics {
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.by_name.keys().map(String::as_str)
+    }
+
+    pub(crate) fn tenants_changed(&mut self, tenants: &Tenants) {
+        self.orphans.retain_tenants(|tenant| tenants.check_exists(tenant).is_ok());
     }
 
     fn of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Topic> {

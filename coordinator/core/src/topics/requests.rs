@@ -1,6 +1,7 @@
 //! Declarations, subscribers and restores. A refused request changes nothing.
 
 use super::{Context, Subscriber, Topic, Topics};
+use crate::Rules;
 use crate::changes::Part;
 use crate::command::Outcome;
 use crate::names::{list, list_beside};
@@ -100,15 +101,20 @@ impl Topics {
             }
             TopicVerb::Delete { name } => {
                 let group = self.topic_mut(name)?.spec.group.clone();
-                self.by_name.remove(name);
+                if let Some(topic) = self.by_name.remove(name).filter(|_| cx.rules >= Rules::V4) {
+                    self.orphans.add(name, topic.subscribers.into_keys().collect());
+                }
                 self.changed(&group, cx);
             }
             TopicVerb::Open { name, id, subscriber, offset } => {
+                let is_orphan = self.orphans.contains(name, subscriber);
                 let topic = self.topic_mut(name)?;
                 if topic.id != *id {
                     return refuse(RefusalCode::BadRequest, format!("topic `{name}` has been replaced meanwhile"));
                 }
-                topic.open(index, subscriber, *offset)?;
+                let first_new = topic.restored_from.last().map_or(0, |(_, end)| *end);
+                topic.open(index, subscriber, if is_orphan { first_new.min(*offset) } else { *offset })?;
+                self.orphans.remove(name, subscriber);
             }
             TopicVerb::Commit { name, subscriber, epoch, sequence, offset } => {
                 self.commit_offset(
@@ -118,12 +124,14 @@ impl Topics {
                 )?;
             }
             TopicVerb::Forget { name, subscriber } => {
+                let is_orphan = self.orphans.contains(name, subscriber);
                 let subscribers = &mut self.topic_mut(name)?.subscribers;
-                if subscribers.remove(subscriber).is_none() {
+                if subscribers.remove(subscriber).is_none() && !is_orphan {
                     let known = list(subscribers.keys().map(String::as_str).collect());
                     let message = format!("topic `{name}` has no subscriber `{}`; it has: {known}", shown(subscriber));
                     return refuse(RefusalCode::BadRequest, message);
                 }
+                self.orphans.remove(name, subscriber);
             }
             TopicVerb::Restore { request, topics } => {
                 let first = request.sets.first().map(SetDefinition::of_stored);

@@ -119,6 +119,26 @@ fn the_tail_stays_short_and_only_committed_entries_become_pages() {
 }
 
 #[test]
+fn a_subscriber_of_a_deleted_topic_skips_nothing_of_the_next_one() {
+    for (rules, returned) in [(Rules::V3, 10), (Rules::V4, 0)] {
+        let mut fleet = Fleet::publishing();
+        fleet.cluster.plain(CommandBody::SetRules { rules });
+        ["away", "forgotten"].into_iter().for_each(|name| _ = fleet.open(name, 0));
+        for _ in 0..2 {
+            fleet.request(TopicVerb::Delete { name: TOPIC.into() });
+            fleet.declare();
+        }
+        fleet.finish_cut(0);
+        fleet.stage(1, fleet.group().cut, 10);
+        fleet.checkpoint();
+        assert_eq!(fleet.topic().subscribers, []);
+        fleet.request(TopicVerb::Forget { name: TOPIC.into(), subscriber: "forgotten".into() });
+        ["away", "forgotten", "new"].into_iter().for_each(|name| _ = fleet.open(name, 10));
+        assert_eq!(Vec::from_iter(fleet.topic().subscribers.iter().map(|it| it.offset)), [returned, 10, 10]);
+    }
+}
+
+#[test]
 fn only_the_last_holder_of_a_name_commits_and_a_late_copy_changes_nothing() {
     let mut fleet = Fleet::publishing();
     fleet.stage(1, fleet.group().cut, 10);
