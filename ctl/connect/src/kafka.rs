@@ -45,14 +45,15 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn read(context: &Context<'_>, kafka: &Kafka) -> Outcome<Self> {
+    /// `group` is the consumer group unless the manifest names one.
+    pub(crate) fn read(context: &Context<'_>, kafka: &Kafka, group: String) -> Outcome<Self> {
         let protocol = match (kafka.protocol, kafka.sasl.is_some()) {
             (Protocol::Plaintext, false) => "plaintext",
             (Protocol::Plaintext, true) => "sasl_plaintext",
             (Protocol::Tls, false) => "ssl",
             (Protocol::Tls, true) => "sasl_ssl",
         };
-        let group = kafka.group(&context.options.cluster, context.name);
+        let group = kafka.group.clone().unwrap_or(group);
         let mut all = vec![
             ("bootstrap.servers", Setting::Plain(kafka.brokers.clone())),
             ("security.protocol", Setting::Plain(protocol.to_owned())),
@@ -92,7 +93,11 @@ impl Settings {
 
     /// It joins no group: it is assigned its partitions, and only commits in the group's name.
     pub(crate) fn consumer(&self) -> Outcome<Consumer> {
-        self.create(&CONSUMER_DEFAULTS, &[&CONSUMER_SETTINGS[..], &[("group.id", self.group.as_str())]].concat())
+        self.consumer_in(&self.group)
+    }
+
+    pub(crate) fn consumer_in(&self, group: &str) -> Outcome<Consumer> {
+        self.create(&CONSUMER_DEFAULTS, &[&CONSUMER_SETTINGS[..], &[("group.id", group)]].concat())
     }
 
     pub(crate) fn producer(&self, settings: &[(&str, &str)]) -> Outcome<Producer> {
@@ -239,5 +244,14 @@ impl ProducerContext for Events {
         if let Err((error, _)) = result {
             self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).push((number, error.clone()));
         }
+    }
+}
+
+#[cfg(test)]
+impl Settings {
+    pub(crate) fn plain(env: &Env, brokers: String, topic: &str, group: &str) -> Self {
+        let (topic, group, timeout) = (topic.to_owned(), group.to_owned(), Duration::from_secs(60));
+        let properties = vec![("bootstrap.servers".to_owned(), brokers)];
+        Self { env: env.clone(), topic, group, timeout, properties, secrets: Vec::new() }
     }
 }

@@ -20,6 +20,8 @@ mod failure;
 mod kafka;
 mod manifest;
 mod monitor;
+mod names;
+mod retry_after;
 mod run;
 mod secret;
 mod server;
@@ -29,4 +31,5 @@ mod source;
 
 pub use manifest::Connector;
 pub use monitor::{State, Status};
+pub use retry_after::retry_after;
 pub use run::{Options, run};

@@ -320,11 +320,6 @@ impl Source {
 }
 
 impl Kafka {
-    /// The consumer group, and a sink's transactional ID.
-    pub(crate) fn group(&self, cluster: &str, connector: &str) -> String {
-        self.group.clone().unwrap_or_else(|| format!("ringfleet.{cluster}.{connector}"))
-    }
-
     fn check(&self) -> Result<(), String> {
         const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
         check_topic("kafka.topic", &self.topic)?;

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use crate::failure::{Failure, Outcome};
 use crate::manifest::{Connector, Spec};
 use crate::monitor::Monitor;
+use crate::names::Names;
 use crate::{server, sink};
 
 /// The pause after a failure doubles between these.
@@ -116,6 +117,10 @@ pub(crate) fn lacks(feature: &str) -> Failure {
 }
 
 impl Context<'_> {
+    pub(crate) fn names(&self) -> Names<'_> {
+        Names { cluster: &self.options.cluster, tenant: self.options.client.tenant(), connector: self.name }
+    }
+
     pub(crate) async fn stopped(&self) {
         let _ = self.stop.subscribe().wait_for(|is_stopping| *is_stopping).await;
     }

@@ -14,7 +14,7 @@ use ringfleet_client::topics::TopicInfo;
 
 use super::Destination;
 use super::event::Event;
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::kafka::{Consumer, Producer, Settings};
 use crate::manifest::Kafka;
 use crate::run::Context;
@@ -31,11 +31,12 @@ struct Clients {
     settings: Settings,
     producer: Producer,
     consumer: Consumer,
-    /// The Ringfleet topic. Its ID and timeline are stored with the offset.
+    /// The Ringfleet topic. Its ID is stored with the offset, and so is the timeline of the last message.
     source: TopicInfo,
 }
 
 struct Output {
+    id: String,
     offset: u64,
     key: String,
     value: String,
@@ -46,12 +47,14 @@ impl Destination for Transactions {
     const NAME: &'static str = "Kafka";
 
     async fn open(context: &Context<'_>, spec: &Kafka, topic: &TopicInfo) -> Outcome<Self> {
-        let settings = Settings::read(context, spec)?;
+        let settings = Settings::read(context, spec, context.names().sink_group(topic.id))?;
+        let released = context.names().released().filter(|_| spec.group.is_none());
+        let released_group = released.map(|names| names.sink_group(topic.id));
         let (producer, consumer) =
             (settings.producer(&[("transactional.id", settings.group.as_str())])?, settings.consumer()?);
         let clients = Arc::new(Clients { settings, producer, consumer, source: topic.clone() });
         let opening = clients.clone();
-        Ok(Self { stored: context.env.run_blocking(move || opening.resume()).await?, clients })
+        Ok(Self { stored: context.env.run_blocking(move || opening.resume(released_group.as_deref())).await?, clients })
     }
 
     fn stored(&self) -> u64 {
@@ -61,9 +64,10 @@ impl Destination for Transactions {
     async fn write(&mut self, events: &[Event]) -> Outcome<usize> {
         let (mut outputs, mut bytes) = (Vec::new(), 0);
         for event in events {
-            let (key, value) = (event.key(), event.to_json(&self.clients.source.spec.name).to_string());
+            let (key, value) = (event.key(), event.to_json(&self.clients.source.spec.name)?.to_string());
             bytes += value.len();
             outputs.push(Output {
+                id: event.id.clone(),
                 offset: event.record.offset,
                 key: key.text.unwrap_or_else(|| key.hash.to_string()),
                 value,
@@ -73,10 +77,10 @@ impl Destination for Transactions {
             }
         }
         let (clients, count) = (self.clients.clone(), outputs.len());
-        let next = events[count - 1].record.offset + 1;
+        let (timeline, next) = (events[count - 1].timeline, events[count - 1].record.offset + 1);
         let commit = move || {
             let attempt = format!("writing to Kafka topic {}", clients.settings.topic);
-            clients.commit(&outputs, next).map_err(|error| clients.producer.failure(attempt, error))
+            clients.commit(&outputs, timeline, next).map_err(|error| clients.failure(&attempt, &error))
         };
         self.clients.settings.env.run_blocking(commit).await?;
         self.stored = next;
@@ -86,32 +90,62 @@ impl Destination for Transactions {
 
 impl Clients {
     /// Fences earlier producers and ends their transaction. Only after that is the group's offset final.
-    fn resume(&self) -> Outcome<u64> {
+    ///
+    /// Until its first transaction, a tenant's sink has its offset in the `released_group`, which it shared with other tenants. That
+    /// transactional ID is left alone. The read waits for an open transaction of it.
+    fn resume(&self, released_group: Option<&str>) -> Outcome<u64> {
+        const ATTEMPT: &str = "reading the offset in Kafka";
+        let begun = self.producer.init_transactions(self.settings.timeout);
+        begun.map_err(|error| self.failure("starting Kafka transactions", &error))?;
+        let own = self.committed(&self.consumer).map_err(|error| self.consumer.failure(ATTEMPT, error))?;
+        let Some(group) = released_group.filter(|_| own.is_none()) else { return Ok(own.unwrap_or(0)) };
+        let consumer = self.settings.consumer_in(group)?;
+        match self.committed(&consumer) {
+            Err(error) if error.rdkafka_error_code() == Some(RDKafkaErrorCode::GroupAuthorizationFailed) => Ok(0),
+            read => read.map(Option::unwrap_or_default).map_err(|error| consumer.failure(ATTEMPT, error)),
+        }
+    }
+
+    /// Where to go on according to a consumer's group; `None` unless its offset is one of this topic.
+    fn committed(&self, consumer: &Consumer) -> Result<Option<u64>, KafkaError> {
         let Settings { topic, timeout, .. } = &self.settings;
-        let begun = self.producer.init_transactions(*timeout);
-        begun.map_err(|error| self.producer.failure("starting Kafka transactions", error))?;
-        let read = || {
-            let mut asked = TopicPartitionList::new();
-            asked.add_partition(topic, 0);
-            let committed = self.consumer.committed_offsets(asked, *timeout)?;
-            let item = committed.find_partition(topic, 0).ok_or(KafkaError::OffsetFetch(RDKafkaErrorCode::NoOffset))?;
-            item.error()?;
-            let timeline = item.metadata().strip_prefix(&format!("{}/", self.source.id)).and_then(|it| it.parse().ok());
-            Ok(match (item.offset(), timeline) {
-                (Offset::Offset(offset), Some(timeline)) => self.source.resume_at(timeline, offset as u64).unwrap_or(0),
-                _ => 0,
-            })
-        };
-        read().map_err(|error: KafkaError| self.consumer.failure("reading the offset in Kafka", error))
+        let mut asked = TopicPartitionList::new();
+        asked.add_partition(topic, 0);
+        let committed = consumer.committed_offsets(asked, *timeout)?;
+        let item = committed.find_partition(topic, 0).ok_or(KafkaError::OffsetFetch(RDKafkaErrorCode::NoOffset))?;
+        item.error()?;
+        let timeline = item.metadata().strip_prefix(&format!("{}/", self.source.id)).and_then(|it| it.parse().ok());
+        Ok(match (item.offset(), timeline) {
+            (Offset::Offset(offset), Some(timeline)) => {
+                Some(self.source.resume_at(timeline, offset as u64).unwrap_or(0))
+            }
+            _ => None,
+        })
+    }
+
+    /// Being fenced is not final: a broker also fences the producer of a transaction that has timed out.
+    fn failure(&self, attempted: &str, error: &KafkaError) -> Failure {
+        use RDKafkaErrorCode::{Fenced, InvalidProducerEpoch, ProducerFenced};
+        let codes = [error.rdkafka_error_code(), self.producer.client().fatal_error().map(|(code, _)| code)];
+        if !codes.iter().any(|code| matches!(code, Some(Fenced | InvalidProducerEpoch | ProducerFenced))) {
+            return self.producer.failure(attempted, error);
+        }
+        let cause = format!(
+            "this producer is fenced: another has opened the transactional ID `{}`, or its transaction has timed out; \
+             if this repeats, give each connector its own kafka.group",
+            self.settings.group
+        );
+        Failure::transient(attempted, cause)
     }
 
     /// After an error the outcome is unknown. The next `resume` settles it, so nothing is aborted here.
-    fn commit(&self, outputs: &[Output], next: u64) -> Result<(), KafkaError> {
+    fn commit(&self, outputs: &[Output], timeline: u64, next: u64) -> Result<(), KafkaError> {
         let Settings { topic, timeout, .. } = &self.settings;
         self.consumer.handle_events();
         self.producer.begin_transaction()?;
-        for (number, Output { offset, key, value }) in outputs.iter().enumerate() {
+        for (number, Output { id, offset, key, value }) in outputs.iter().enumerate() {
             let headers = OwnedHeaders::new()
+                .insert(Header { key: "ringfleet.id", value: Some(id) })
                 .insert(Header { key: "ringfleet.topic", value: Some(&self.source.spec.name) })
                 .insert(Header { key: "ringfleet.offset", value: Some(&offset.to_string()) });
             let record = BaseRecord::with_opaque_to(topic, number).key(key).payload(value).headers(headers);
@@ -123,9 +157,67 @@ impl Clients {
         let mut offsets = TopicPartitionList::new();
         let mut item = offsets.add_partition(topic, 0);
         item.set_offset(Offset::Offset(next as i64))?;
-        item.set_metadata(format!("{}/{}", self.source.id, self.source.timeline));
+        item.set_metadata(format!("{}/{timeline}", self.source.id));
         let group = self.consumer.group_metadata().ok_or(KafkaError::ConsumerCommit(RDKafkaErrorCode::UnknownGroup))?;
         self.producer.send_offsets_to_transaction(&offsets, &group, *timeout)?;
         self.producer.commit_transaction(*timeout)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rdkafka::consumer::CommitMode;
+    use rdkafka::mocking::MockCluster;
+    use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
+    use ringfleet_env::Env;
+
+    use super::*;
+
+    #[test]
+    fn a_tenant_resumes_at_its_own_offset_in_the_released_group_and_fencing_is_named() {
+        let test = async |env: Env| {
+            let broker = MockCluster::new(1).unwrap();
+            broker.create_topic("out", 1, 1).unwrap();
+            let open = |group: &str, topic_id| {
+                let (settings, mut source) =
+                    (Settings::plain(&env, broker.bootstrap_servers(), "out", group), TopicInfo::default());
+                source.id = topic_id;
+                let producer = settings.producer(&[("transactional.id", group)]).unwrap();
+                Clients { consumer: settings.consumer().unwrap(), producer, settings, source }
+            };
+            // The mock forgets the offsets of transactions.
+            let commit = |group, offset| {
+                let mut offsets = TopicPartitionList::new();
+                offsets.add_partition_offset("out", 0, Offset::Offset(offset)).unwrap();
+                offsets.elements()[0].set_metadata("26/0");
+                open(group, 26).consumer.commit(&offsets, CommitMode::Sync).unwrap();
+            };
+            commit("shared", 6);
+            assert_eq!(open("shop", 26).resume(Some("shared")), Ok(6));
+            assert_eq!(open("risk", 27).resume(Some("shared")), Ok(0));
+            commit("shop", 4);
+            let clients = open("shop", 26);
+            assert_eq!(clients.resume(Some("shared")), Ok(4));
+
+            let outputs = [Output { id: "1a-0-4".into(), offset: 4, key: "ann".into(), value: "{}".into() }];
+            clients.commit(&outputs, 0, 5).unwrap();
+            for (request, error, is_fenced) in [
+                (RDKafkaApiKey::EndTxn, RDKafkaRespErr::RD_KAFKA_RESP_ERR_PRODUCER_FENCED, true),
+                (RDKafkaApiKey::AddPartitionsToTxn, RDKafkaRespErr::RD_KAFKA_RESP_ERR_PRODUCER_FENCED, true),
+                (RDKafkaApiKey::Produce, RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH, true),
+                (RDKafkaApiKey::TxnOffsetCommit, RDKafkaRespErr::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED, false),
+            ] {
+                let clients = open("shop", 26);
+                clients.resume(None).unwrap();
+                broker.request_errors(request, &[error]);
+                let said = clients.failure("writing", &clients.commit(&outputs, 0, 5).unwrap_err()).to_string();
+                assert_eq!(
+                    said.contains("fenced: another has opened the transactional ID `shop`"),
+                    is_fenced,
+                    "{said}"
+                );
+            }
+        };
+        Env::run_tokio(1, test).unwrap();
     }
 }

@@ -4,22 +4,27 @@
 //! that stores the offset with its output may be further than that commit, and then decides where to resume.
 
 mod event;
+#[cfg(feature = "parquet")]
+mod folders;
 #[cfg(feature = "kafka")]
 mod kafka;
 #[cfg(feature = "parquet")]
 mod parquet;
+mod subscriber;
 #[cfg(feature = "webhook")]
 mod webhook;
 
 use std::cell::Cell;
 
-use ringfleet_client::topics::{self, TopicError, TopicInfo, TopicReader};
+use ringfleet_client::topics::{Record, TopicError, TopicInfo, TopicReader};
 use ringfleet_config::error::chain;
+use ringfleet_config::schemas::Schemas;
 use ringfleet_env::Instant;
 
-use self::event::{Event, Shapes};
+use self::event::Event;
+use self::subscriber::{Subscriber, is_same_history, resume_offset};
 use crate::failure::{Failure, Outcome};
-use crate::manifest::{Sink, Start, Target, WhenExpired};
+use crate::manifest::{Sink, Target, WhenExpired};
 use crate::run::{Context, TICK};
 
 /// Where a sink writes. After a failure it is dropped, and opened again.
@@ -65,10 +70,9 @@ pub(crate) async fn run(context: &Context<'_>, spec: &Sink) -> Outcome {
 
 async fn run_into<D: Destination>(context: &Context<'_>, spec: &Sink, to: &D::Spec) -> Outcome {
     let stored = Cell::new(None);
-    // The reader outlives the attempts: to open the name again would take it back from a newer process.
-    let mut held: Option<TopicReader> = None;
+    let mut subscriber = Subscriber::default();
     let running = context.keep_trying(async || {
-        let reader = subscribe(context, spec, &mut held, &stored).await?;
+        let reader = subscriber.hold(context, spec, &stored).await?;
         let destination = D::open(context, to, reader.info()).await?;
         let committed = (reader.offset(), context.env.now());
         Pump { context, spec, reader, destination, stored: &stored, committed }.run().await
@@ -87,37 +91,6 @@ async fn run_into<D: Destination>(context: &Context<'_>, spec: &Sink, to: &D::Sp
         ran = running => ran,
         () = watching => Ok(()),
     }
-}
-
-/// The reader, at the offset that is known to be stored, and still the holder of its name.
-async fn subscribe<'a>(
-    context: &Context<'_>,
-    spec: &Sink,
-    held: &'a mut Option<TopicReader>,
-    stored: &Cell<Option<u64>>,
-) -> Outcome<&'a mut TopicReader> {
-    let (client, timeout) = (&context.options.client, context.options.timeout);
-    if let (Some(reader), Some(offset)) = (held.as_mut(), stored.get()) {
-        let topic = client.topic(&spec.topic, timeout).await.map_err(|error| failure(spec, &error))?;
-        // Otherwise it was declared again or restored, and the offset means nothing.
-        if (topic.id, topic.timeline) == (reader.info().id, reader.info().timeline) {
-            reader.seek(offset);
-            // A fenced process ends here, before it could fence its successor in Kafka.
-            return match reader.commit(offset).await {
-                Ok(()) => Ok(held.as_mut().expect("it was just used")),
-                Err(error @ TopicError::Fenced { .. }) => Err(Failure::Fatal(failure(spec, &error).to_string())),
-                Err(error) => Err(failure(spec, &error)),
-            };
-        }
-    }
-    let start = match spec.start {
-        Start::Earliest => topics::Start::Earliest,
-        Start::Latest => topics::Start::Latest,
-    };
-    let reader = client.open_subscriber(&spec.topic, &format!("connector.{}", context.name), start, timeout).await;
-    let reader = held.insert(reader.map_err(|error| failure(spec, &error))?);
-    stored.set(Some(reader.offset()));
-    Ok(reader)
 }
 
 fn failure(spec: &Sink, error: &TopicError) -> Failure {
@@ -146,12 +119,30 @@ struct Pump<'a, D> {
 
 impl<D: Destination> Pump<'_, D> {
     async fn run(mut self) -> Outcome {
+        let ended = self.pump().await;
+        // The next attempt could not read these messages again.
+        if ended.is_err() && self.destination.due().is_some() && self.has_lost_topic().await {
+            self.destination.flush().await?;
+            self.note_stored();
+        }
+        ended
+    }
+
+    async fn has_lost_topic(&self) -> bool {
+        match self.context.options.client.topic(&self.spec.topic, self.context.options.timeout).await {
+            Ok(topic) => !is_same_history(&topic, self.reader.info()),
+            Err(error) => matches!(error, TopicError::Unknown { .. }),
+        }
+    }
+
+    async fn pump(&mut self) -> Outcome {
         let context = self.context;
         let Context { env, monitor, .. } = context;
-        let resume = self.reader.offset().max(self.destination.stored());
+        let resume =
+            resume_offset(self.spec.start, self.reader.info(), self.reader.offset(), self.destination.stored());
         self.reader.seek(resume);
         self.stored.set(Some(resume));
-        let mut shapes = Shapes::default();
+        let mut schemas = Schemas::new(&self.spec.topic, context.options.timeout);
         loop {
             let wait = self.destination.due().map_or(TICK, |due| TICK.min(due - env.now()));
             let read = tokio::select! {
@@ -170,7 +161,7 @@ impl<D: Destination> Pump<'_, D> {
                 }
                 read => read.map_err(|error| failure(self.spec, &error))?,
             };
-            let events = shapes.resolve(context, records).await?;
+            let (events, described) = self.describe(&mut schemas, records).await;
             let mut rest = &events[..];
             while !rest.is_empty() && !context.is_stopping() {
                 rest = &rest[monitor.blocked_on(D::NAME, self.destination.write(rest)).await?..];
@@ -178,6 +169,10 @@ impl<D: Destination> Pump<'_, D> {
                 if env.now() - self.committed.1 >= TICK {
                     self.commit().await?;
                 }
+            }
+            if described.is_err() {
+                self.flush().await?;
+                return described;
             }
             // After a failure, only a write shows that it is over.
             if self.destination.due().is_some_and(|due| due <= env.now() || monitor.is_failing()) {
@@ -187,6 +182,18 @@ impl<D: Destination> Pump<'_, D> {
             monitor.works();
         }
         self.flush().await
+    }
+
+    /// The events up to the first record that does not become one, and why it does not.
+    async fn describe(&self, schemas: &mut Schemas, records: Vec<Record>) -> (Vec<Event>, Outcome) {
+        let mut events = Vec::with_capacity(records.len());
+        for record in records {
+            match Event::new(self.context, schemas, self.reader.info(), record).await {
+                Ok(event) => events.push(event),
+                Err(failure) => return (events, Err(failure)),
+            }
+        }
+        (events, Ok(()))
     }
 
     async fn skip(&mut self, offset: u64, start: u64) -> Outcome {

@@ -13,6 +13,7 @@ use super::Destination;
 use super::event::Event;
 use crate::failure::{Failure, Outcome};
 use crate::manifest::Webhook;
+use crate::retry_after;
 use crate::run::Context;
 
 const BATCH_DEFAULT: usize = 100;
@@ -75,15 +76,16 @@ impl Destination for Endpoint {
         let (mut body, mut count) = (String::new(), 0);
         while count < events.len().min(self.batch_max) && body.len() < BODY_BYTES {
             body.push(if count == 0 { '[' } else { ',' });
-            body += &events[count].to_json(&self.topic).to_string();
+            body += &events[count].to_json(&self.topic)?.to_string();
             count += 1;
         }
         let attempt = format!("posting offset {} to the webhook", events[0].record.offset);
         let response = self.client.post(self.url.clone()).body(body + "]").send().await;
         let response = response.map_err(|error| Failure::transient(&attempt, chain(&error.without_url())))?;
         if !response.status().is_success() {
-            let seconds = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
-            self.env.sleep(RETRY_AFTER_MAX.min(Duration::from_secs(seconds.unwrap_or(0)))).await;
+            let asked = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok());
+            let wait = asked.and_then(|asked| retry_after(asked, self.env.wall_ms()));
+            self.env.sleep(RETRY_AFTER_MAX.min(wait.unwrap_or_default())).await;
             return Err(Failure::transient(attempt, format_args!("it answered {}", response.status())));
         }
         self.stored = events[count - 1].record.offset + 1;

@@ -43,7 +43,7 @@ pub(crate) async fn run(context: &Context<'_>, spec: &Source) -> Outcome {
 }
 
 async fn attempt(context: &Context<'_>, spec: &Source, held: &mut Option<Producer>) -> Outcome {
-    let settings = Arc::new(Settings::read(context, &spec.kafka)?);
+    let settings = Arc::new(Settings::read(context, &spec.kafka, group(context, spec).await?)?);
     let probe = Arc::new(Probe::new(&settings, spec.partitions.clone())?);
     // A process that cannot reach Kafka must not fence one that can.
     look(context, &probe).await?;
@@ -70,6 +70,19 @@ async fn attempt(context: &Context<'_>, spec: &Source, held: &mut Option<Produce
         fed = feed.run(batches) => fed,
         failure = watch(context, &probe, extents, &durable) => Err(failure),
     }
+}
+
+/// The default consumer group.
+async fn group(context: &Context<'_>, spec: &Source) -> Outcome<String> {
+    let names = context.names();
+    if names.is_default() || spec.kafka.group.is_some() {
+        return Ok(names.source_group(0));
+    }
+    let attempt = || format!("looking up set {}", spec.set);
+    let directory = context.options.client.directory(context.options.timeout).await;
+    let sets = directory.map_err(|error| Failure::transient(attempt(), error))?.sets;
+    let set = sets.iter().find(|set| set.name == spec.set);
+    Ok(names.source_group(set.ok_or_else(|| Failure::transient(attempt(), "there is no such set"))?.set))
 }
 
 async fn look(context: &Context<'_>, probe: &Arc<Probe>) -> Outcome<Extents> {

@@ -3,6 +3,7 @@
 mod border;
 mod handlers;
 mod limits;
+mod sinks;
 
 use std::fs;
 use std::path::Path;

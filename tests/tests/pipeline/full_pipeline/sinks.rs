@@ -96,6 +96,9 @@ fn kafka_resumes_at_the_offset_in_its_group_and_repeats_a_refused_transaction() 
             "{value}"
         );
 
+        let id = rig.cluster.client.topic(TOPIC, PATIENCE).await?.event_id(6);
+        ensure!(header(&record, "ringfleet.id") == id && value["id"] == id, "{value}");
+
         // Only a transaction that carries its offset makes this request.
         let refusal = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED];
         broker.mock.as_ref().unwrap().request_errors(RDKafkaApiKey::TxnOffsetCommit, &refusal);

@@ -1,0 +1,221 @@
+//! The folders of a Parquet sink, and what their files say about where it resumes.
+//!
+//! Readers take a folder's columns from one of its files. So each schema has a folder: `FIRST`, then `FIRST.2`, `FIRST.3` and so on.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow_schema::SchemaRef;
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
+use ringfleet_client::topics::TopicInfo;
+use ringfleet_env::Env;
+use ringfleet_store::{Backend, BackendFuture, PutMode};
+
+use crate::failure::{Failure, Outcome};
+use crate::names::Names;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What the name of a file says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FileName {
+    /// 1 for the first.
+    pub folder: u32,
+    pub topic_id: u64,
+    pub timeline: u64,
+    /// The offset of its first row.
+    pub first: u64,
+}
+
+impl FileName {
+    fn key(&self, first_folder: &str) -> String {
+        let Self { folder, topic_id, timeline, first } = self;
+        let suffix = if *folder == 1 { String::new() } else { format!(".{folder}") };
+        format!("{first_folder}{suffix}/{topic_id:x}-{timeline:x}-{first:020}.parquet")
+    }
+
+    fn parse(first_folder: &str, key: &str) -> Option<Self> {
+        let (suffix, file) = key.strip_prefix(first_folder)?.strip_suffix(".parquet")?.split_once('/')?;
+        let [topic_id, timeline, first] = Vec::from_iter(file.split('-'))[..] else { return None };
+        let hex = |digits| u64::from_str_radix(digits, 16).ok();
+        let (topic_id, timeline) = (hex(topic_id)?, hex(timeline)?);
+        let name = Self { folder: folder_number(suffix)?, topic_id, timeline, first: first.parse().ok()? };
+        (name.key(first_folder) == key).then_some(name)
+    }
+}
+
+fn folder_number(suffix: &str) -> Option<u32> {
+    if suffix.is_empty() { Some(1) } else { suffix.strip_prefix('.')?.parse::<u16>().ok().map(u32::from) }
+}
+
+pub(super) struct Folders {
+    env: Env,
+    backend: Arc<dyn Backend>,
+    /// The key of the first.
+    first: String,
+    /// The columns of each, by its number.
+    columns: BTreeMap<u32, SchemaRef>,
+}
+
+impl Folders {
+    /// Also returns the offset after the last file. After a restore, those of earlier timelines count as far as the topic still has
+    /// their messages.
+    pub(super) async fn open(
+        env: &Env,
+        backend: Arc<dyn Backend>,
+        names: Names<'_>,
+        topic: &TopicInfo,
+    ) -> Outcome<(Self, u64)> {
+        let mut folders = Self { env: env.clone(), backend, first: names.folder(topic.id), columns: BTreeMap::new() };
+        let end_of =
+            |file: FileName, rows| topic.resume_at(file.timeline, file.first.saturating_add(rows)).unwrap_or(0);
+        let (mut lasts, mut end) = (folders.last_files(&folders.first).await?, 0);
+        // Release 5e14d803 mixed schemas, so a folder goes on with that of this topic's newest file.
+        lasts.sort_by_key(|file| std::cmp::Reverse((file.topic_id == topic.id, file.first)));
+        for file in lasts {
+            let is_own = file.topic_id == topic.id;
+            if is_own || !folders.columns.contains_key(&file.folder) {
+                let (columns, rows) = folders.footer(&file.key(&folders.first)).await?;
+                folders.columns.entry(file.folder).or_insert(columns);
+                end = end.max(if is_own { end_of(file, rows) } else { 0 });
+            }
+        }
+        if let Some(shared) = names.released().map(|names| names.folder(topic.id)) {
+            for file in folders.last_files(&shared).await?.into_iter().filter(|file| file.topic_id == topic.id) {
+                end = end.max(end_of(file, folders.footer(&file.key(&shared)).await?.1));
+            }
+        }
+        Ok((folders, end))
+    }
+
+    /// The number of the folder for rows with these columns, and how many of them it takes. The last is the ID, which the folders of
+    /// release 5e14d803 lack.
+    pub(super) fn place(&mut self, columns: &SchemaRef) -> (u32, usize) {
+        let all = &columns.fields()[..];
+        let fits = |known: &SchemaRef| [all, &all[..all.len() - 1]].contains(&&known.fields()[..]);
+        if let Some((number, known)) = self.columns.iter().find(|(_, known)| fits(known)) {
+            return (*number, known.fields().len());
+        }
+        let number = self.columns.last_key_value().map_or(1, |(last, _)| last + 1);
+        self.columns.insert(number, columns.clone());
+        (number, all.len())
+    }
+
+    /// Fails if the name is taken.
+    pub(super) async fn create(&self, name: FileName, bytes: Vec<u8>) -> Outcome {
+        let key = name.key(&self.first);
+        self.request("writing", &key, self.backend.put(&key, bytes.into(), PutMode::Create)).await
+    }
+
+    async fn request<T>(&self, action: &str, key: &str, request: BackendFuture<'_, T>) -> Outcome<T> {
+        let done = self.env.timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
+        done.map_err(|error| Failure::transient(format_args!("{action} {key} in the store"), error))
+    }
+
+    /// The last file of each topic and timeline, in a folder and in each of its siblings.
+    async fn last_files(&self, first: &str) -> Outcome<Vec<FileName>> {
+        let parent = first.rsplit_once('/').map_or("", |(parent, _)| parent);
+        // No character sorts between these two.
+        let is_near = |key: &str| key.strip_prefix(first).is_some_and(|rest| rest.starts_with(['.', '/']));
+        let (mut after, mut lasts) = (format!("{first}."), BTreeMap::new());
+        loop {
+            let mut page = self.request("listing", parent, self.backend.list_page(parent, &after)).await?;
+            let files = page.keys.iter().filter_map(|key| FileName::parse(first, key));
+            lasts.extend(files.map(|file| ((file.folder, file.topic_id, file.timeline), file)));
+            match page.keys.pop() {
+                Some(key) if !page.is_last && is_near(&key) => after = key,
+                _ => return Ok(lasts.into_values().collect()),
+            }
+        }
+    }
+
+    /// The columns of a file, and the number of its rows.
+    async fn footer(&self, key: &str) -> Outcome<(SchemaRef, u64)> {
+        let bytes = self.request("reading", key, self.backend.get(key, None)).await?;
+        let footer = ArrowReaderMetadata::load(&bytes, ArrowReaderOptions::new());
+        let footer = footer.map_err(|error| Failure::fatal(format_args!("reading {key} in the store"), error))?;
+        Ok((footer.schema().clone(), footer.metadata().file_metadata().num_rows().unsigned_abs()))
+    }
+}
+
+/// A killed process leaves `NAME.parquet#1` in a folder on disk, at which readers of the whole folder would fail.
+pub(super) fn remove_unfinished(first: &Path) {
+    let entries = |folder: &Path| folder.read_dir().into_iter().flatten().flatten();
+    let Some((parent, first)) = first.parent().zip(first.file_name().and_then(|name| name.to_str())) else { return };
+    let is_own = |name: &str| name.strip_prefix(first).and_then(folder_number).is_some();
+    let folders = entries(parent).filter(|folder| folder.file_name().to_str().is_some_and(is_own));
+    for entry in folders.flat_map(|folder| entries(&folder.path())) {
+        let name = entry.file_name();
+        let staged = name.to_str().and_then(|name| name.rsplit_once(".parquet#"));
+        if staged.is_some_and(|(_, number)| number.parse::<u32>().is_ok()) {
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow_array::{ArrayRef, RecordBatch, UInt64Array};
+    use parquet::arrow::ArrowWriter;
+    use ringfleet_store::{Location, Store};
+
+    use super::*;
+
+    /// Three rows.
+    fn batch(columns: &str) -> RecordBatch {
+        let column = |name| (name, Arc::new(UInt64Array::from(vec![1, 2, 3])) as ArrayRef, false);
+        RecordBatch::try_from_iter_with_nullable(columns.split(' ').map(column)).unwrap()
+    }
+
+    fn write(root: &Path, folder: &str, (topic_id, timeline, first): (u64, u64, u64), columns: &str) {
+        let (path, batch) = (root.join(FileName { folder: 1, topic_id, timeline, first }.key(folder)), batch(columns));
+        let mut writer = ArrowWriter::try_new(Vec::new(), batch.schema(), None).unwrap();
+        writer.write(&batch).unwrap();
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, writer.into_inner().unwrap()).unwrap();
+    }
+
+    #[test]
+    fn each_schema_and_tenant_has_its_folder_and_resumes_after_its_own_files() {
+        let test = async |env: Env| {
+            let root = tempfile::tempdir().unwrap();
+            let (root, backend) = (root.path(), Location::Folder(root.path().to_owned()).backend().unwrap());
+            Store::prepare(&env, backend.clone()).await.unwrap();
+            let open = async |tenant, id, restored_from: &[(u64, u64)]| {
+                let mut topic = TopicInfo::default();
+                (topic.id, topic.timeline, topic.restored_from) =
+                    (id, restored_from.len() as u64, restored_from.to_vec());
+                let names = Names { cluster: "prod", tenant, connector: "out" };
+                Folders::open(&env, backend.clone(), names, &topic).await.unwrap()
+            };
+            let places = |folders: &mut Folders, all: [&str; 4]| all.map(|it| folders.place(&batch(it).schema()));
+
+            // As release 5e14d803 left it, with the files of `default` and of another tenant.
+            write(root, "sinks/out", (0xa, 0, 0), "a");
+            write(root, "sinks/out", (0xb, 0, 40), "b");
+            write(root, "sinks/out.2", (0xa, 0, 3), "a c _id");
+            write(root, "sinks/out-2", (0xa, 0, 90), "a");
+            write(root, "sinks/outer", (0xa, 0, 90), "a");
+            let (mut folders, end) = open("default", 0xa, &[]).await;
+            assert_eq!(end, 6);
+            assert_eq!(places(&mut folders, ["d _id", "a _id", "a c _id", "d _id"]), [(3, 2), (1, 1), (2, 3), (3, 2)]);
+            assert_eq!(open("default", 0xa, &[(0, 4)]).await.1, 4);
+            assert_eq!(open("default", 0xc, &[]).await.1, 0);
+
+            let (mut folders, end) = open("shop", 0xb, &[]).await;
+            assert_eq!((end, folders.first.as_str()), (43, "sinks/tenant_shop/out_b"));
+            assert_eq!(places(&mut folders, ["b _id", "a _id", "b _id", "a _id"]), [(1, 2), (2, 2), (1, 2), (2, 2)]);
+            write(root, "sinks/tenant_shop/out_b", (0xb, 0, 43), "b _id");
+            assert_eq!((open("shop", 0xb, &[]).await.1, open("shop", 0xd, &[]).await.1), (46, 0));
+
+            let staged = ["out", "out.2", "outer"].map(|folder| root.join(format!("sinks/{folder}/x.parquet#1")));
+            staged.iter().for_each(|path| std::fs::write(path, "PAR1").unwrap());
+            remove_unfinished(&root.join("sinks/out"));
+            assert_eq!(staged.map(|path| path.exists()), [false, false, true]);
+        };
+        Env::run_tokio(1, test).unwrap();
+    }
+}
