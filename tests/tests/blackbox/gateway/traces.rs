@@ -115,8 +115,9 @@ async fn a_traceparent_is_continued_and_a_token_sees_only_its_sets(cluster: &Tes
     refused(gateway.get(&format!("/v1/traces/{other}")), 401, "").await
 }
 
-/// Runs `trace export --once` against a collector that is busy at first. Returns the requests that it has taken.
-async fn exported(cluster: &TestCluster) -> Result<Vec<Value>> {
+/// Runs `trace export --once` against a collector that is busy at first, and rejects so many spans of its next request. Returns the
+/// requests that it has taken.
+async fn exported(cluster: &TestCluster, rejected: usize) -> Result<Vec<Value>> {
     let taken = Arc::new(Mutex::new(Vec::new()));
     let requests = taken.clone();
     let take = move |headers: HeaderMap, body: String| async move {
@@ -126,7 +127,9 @@ async fn exported(cluster: &TestCluster) -> Result<Vec<Value>> {
         );
         let mut requests = requests.lock().unwrap();
         requests.push(serde_json::from_str::<Value>(&body).unwrap());
-        if requests.len() == 1 { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK }
+        let status = if requests.len() == 1 { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
+        let partial = json!({ "rejectedSpans": if requests.len() == 2 { rejected } else { 0 }.to_string() });
+        (status, [("retry-after", "1")], json!({ "partialSuccess": partial }).to_string())
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let mut export =
@@ -138,14 +141,16 @@ async fn exported(cluster: &TestCluster) -> Result<Vec<Value>> {
         ended = collector => anyhow::bail!("{ended:?}"),
     };
     let said = String::from_utf8([output.stdout, output.stderr].concat())?;
-    ensure!(output.status.success() && said.contains("with 0 gaps") && said.contains("retrying"), "{said}");
+    ensure!(output.status.success() && said.contains("retrying") && said.contains("1s"), "{said}");
     let mut taken = std::mem::take(&mut *taken.lock().unwrap());
     ensure!(taken.remove(0) == taken[0]);
+    let posted = json!(taken).to_string().matches("\"spanId\"").count();
+    ensure!(said.contains(&format!("exported {} spans with {} gap", posted - rejected, rejected.min(1))), "{said}");
     Ok(taken)
 }
 
 async fn spans_go_out_in_their_traces(cluster: &TestCluster) -> Result<()> {
-    let requests = exported(cluster).await?;
+    let requests = exported(cluster, 1).await?;
     let resources = requests.iter().flat_map(|request| items(&request["resourceSpans"]));
     let spans = Vec::from_iter(resources.flat_map(|resource| items(&resource["scopeSpans"][0]["spans"])));
     let named =
@@ -226,7 +231,7 @@ fn full_oracles_the_opentelemetry_package_decodes_exported_spans() {
         a_chosen_message_is_followed(&cluster).await?;
         says(&cluster, "trace send test.sink 1 ReadStream --wait 1m", 0, "-> reply: StreamReport").await?;
         let file = cluster.local.folder().join("requests.json");
-        fs::write(&file, json!(exported(&cluster).await?).to_string())?;
+        fs::write(&file, json!(exported(&cluster, 0).await?).to_string())?;
         oracle_of("otlp.py", &file);
         cluster.stop().await
     });

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::ExportArgs;
 use super::lineage::{Lineage, Placed};
-use super::otlp::{Collector, Untaken, request};
+use super::otlp::{Collector, Taken, Untaken, request};
 use crate::app::App;
 use crate::cmd::tell::open_session;
 use crate::error::{CtlError, CtlResult};
@@ -138,24 +138,36 @@ impl Exporter<'_> {
             let (body, mut backoff) = (request(spans, self.args.fields).to_string(), BACKOFF.0);
             let give_up_at = self.app.env.now() + self.app.global.deadline;
             loop {
-                match self.collector.post(body.clone()).await {
-                    Ok(()) => break self.exported += spans.len() as u64,
-                    Err(Untaken { reason, is_transient: false }) if self.args.once => {
-                        return Err(CtlError::refused(ATTEMPT, reason));
-                    }
-                    Err(Untaken { reason, is_transient: false }) => break self.gap(reason),
-                    Err(Untaken { reason, .. }) if self.args.once && self.app.env.now() + backoff >= give_up_at => {
+                let Untaken { reason, is_transient, wait } =
+                    match self.collector.post(&self.app.env, body.clone()).await {
+                        Ok(taken) => break self.count(spans.len() as u64, taken),
+                        Err(untaken) => untaken,
+                    };
+                let wait = wait.max(backoff);
+                match (is_transient, self.args.once) {
+                    (false, true) => return Err(CtlError::refused(ATTEMPT, reason)),
+                    (false, false) => break self.gap(reason),
+                    (true, true) if self.app.env.now() + wait >= give_up_at => {
                         return Err(CtlError::unreachable(ATTEMPT, reason));
                     }
-                    Err(Untaken { reason, .. }) if backoff == BACKOFF.0 => {
-                        tracing::warn!(reason, "cannot post spans; retrying")
-                    }
-                    Err(_) => {}
+                    (true, _) if backoff == BACKOFF.0 => tracing::warn!(reason, ?wait, "cannot post spans; retrying"),
+                    (true, _) => {}
                 }
-                self.app.env.sleep(backoff).await;
+                self.app.env.sleep(wait).await;
                 backoff = BACKOFF.1.min(backoff * 2);
             }
         }
         Ok(())
+    }
+
+    fn count(&mut self, posted: u64, Taken { rejected, message }: Taken) {
+        let rejected = rejected.min(posted);
+        self.exported += posted - rejected;
+        if rejected > 0 {
+            let why = if message.is_empty() { "it gives no reason" } else { &message };
+            self.gap(format_args!("the collector has rejected {}: {why}", files::count(rejected, "span")));
+        } else if !message.is_empty() {
+            tracing::warn!(warning = message, "the collector has taken the spans");
+        }
     }
 }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, Url};
+use reqwest::{Certificate, Client, Response, Url};
 use ringfleet_config::traces::{How, Message};
+use ringfleet_connect::retry_after;
+use ringfleet_env::Env;
 use serde_json::{Value, json};
 
 use super::ExportArgs;
@@ -15,6 +17,12 @@ use crate::error::{CtlError, CtlResult, chain};
 
 const HEADERS_VARIABLE: &str = "OTEL_EXPORTER_OTLP_HEADERS";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A longer `Retry-After` is cut to this.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
+/// A longer answer is not read.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// A collector's explanation is cut to this.
+const MESSAGE_CHARS_MAX: usize = 300;
 /// `SPAN_KIND_CONSUMER` and `STATUS_CODE_ERROR`.
 const KIND_CONSUMER: u8 = 5;
 const STATUS_ERROR: u8 = 2;
@@ -88,6 +96,42 @@ pub(super) struct Untaken {
     pub reason: String,
     /// Whether the protocol allows another attempt.
     pub is_transient: bool,
+    /// How long the collector wants to be left alone.
+    pub wait: Duration,
+}
+
+/// The `partialSuccess` of a request that a collector has taken. The protocol forbids sending the rejected spans again.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Taken {
+    pub rejected: u64,
+    /// Why, or else a warning. May be empty.
+    pub message: String,
+}
+
+impl Taken {
+    /// Protobuf's JSON has two spellings of a name, and a 64-bit number is a string or a number.
+    fn of(answer: &[u8]) -> Self {
+        fn member<'a>(object: &'a Value, [name, other]: [&str; 2]) -> &'a Value {
+            object.get(name).unwrap_or(&object[other])
+        }
+        let answer: Value = serde_json::from_slice(answer).unwrap_or_default();
+        let partial = member(&answer, ["partialSuccess", "partial_success"]);
+        let rejected = member(partial, ["rejectedSpans", "rejected_spans"]);
+        let rejected = rejected.as_f64().or_else(|| rejected.as_str()?.parse().ok()).unwrap_or(0.0) as u64;
+        let message = member(partial, ["errorMessage", "error_message"]).as_str().unwrap_or_default();
+        Self { rejected, message: message.replace(char::is_control, " ").chars().take(MESSAGE_CHARS_MAX).collect() }
+    }
+}
+
+async fn read_answer(mut response: Response) -> Result<Vec<u8>, String> {
+    let mut answer = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| chain(&error.without_url()))? {
+        answer.extend_from_slice(&chunk);
+        if answer.len() > ANSWER_BYTES_MAX {
+            return Err(format!("it has more than {ANSWER_BYTES_MAX} bytes"));
+        }
+    }
+    Ok(answer)
 }
 
 pub(super) struct Collector {
@@ -139,20 +183,41 @@ impl Collector {
         Ok(Self { client, url })
     }
 
-    pub(super) async fn post(&self, body: String) -> Result<(), Untaken> {
+    pub(super) async fn post(&self, env: &Env, body: String) -> Result<Taken, Untaken> {
+        let untaken = |reason, is_transient| Untaken { reason, is_transient, wait: Duration::ZERO };
         let response = self.client.post(self.url.clone()).body(body).send().await;
-        let status =
-            response.map_err(|error| Untaken { reason: chain(&error.without_url()), is_transient: true })?.status();
-        let is_transient = matches!(status.as_u16(), 429 | 502 | 503 | 504);
-        status
-            .is_success()
-            .then_some(())
-            .ok_or_else(|| Untaken { reason: format!("the collector answered {status}"), is_transient })
+        let response = response.map_err(|error| untaken(chain(&error.without_url()), true))?;
+        let status = response.status();
+        if status.is_success() {
+            // It may have rejected any of the spans, and would have the others twice after another attempt.
+            let unread = |cause| untaken(format!("cannot read which spans the collector has taken: {cause}"), false);
+            return read_answer(response).await.map(|answer| Taken::of(&answer)).map_err(unread);
+        }
+        let asked = response.headers().get(RETRY_AFTER).and_then(|it| retry_after(it.to_str().ok()?, env.wall_ms()));
+        Err(Untaken {
+            reason: format!("the collector answered {status}"),
+            is_transient: matches!(status.as_u16(), 429 | 502 | 503 | 504),
+            wait: RETRY_AFTER_MAX.min(asked.unwrap_or_default()),
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn rejected_spans_are_read_in_each_spelling() {
+        for (answer, rejected, message) in [
+            (r#"{"partialSuccess": {"rejectedSpans": "3", "errorMessage": "too\nold"}}"#, 3, "too old"),
+            (r#"{"partial_success": {"rejected_spans": 2}}"#, 2, ""),
+            (r#"{"partialSuccess": {"errorMessage": "deprecated"}}"#, 0, "deprecated"),
+            (r#"{"partialSuccess": {}}"#, 0, ""),
+            ("", 0, ""),
+            ("[1]", 0, ""),
+        ] {
+            assert_eq!(super::Taken::of(answer.as_bytes()), super::Taken { rejected, message: message.into() });
+        }
+    }
+
     #[test]
     fn headers_are_pairs_with_percent_encoded_values() {
         let headers = super::headers("authorization=Basic%20a+b==, x-scope = 7").unwrap();
