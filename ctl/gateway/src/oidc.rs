@@ -2,10 +2,16 @@
 //!
 //! The gateway never calls the provider, and follows no URL in a token.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use ringfleet_config::error::{CtlError, CtlResult};
@@ -25,17 +31,40 @@ const KEYS_MAX: usize = 64;
 const VERIFIED_MAX: usize = 4096;
 /// OpenID Connect allows no longer subject.
 const SUBJECT_BYTES_MAX: usize = 255;
+/// No signature verifies with an RSA key of another size.
+const RSA_BITS: RangeInclusive<usize> = 2048..=8192;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Settings {
     issuer: String,
-    audience: String,
+    audience: Audience,
+    #[serde(default)]
+    audience_claim: AudienceClaim,
     keys: PathBuf,
     claim: String,
     rules: Vec<Rule>,
     #[serde(default)]
     denied_subjects: Vec<String>,
+}
+
+/// Entra ID has two names for an application, and the version of a token decides which it uses.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "audience must be a name or a list of names")]
+enum Audience {
+    One(String),
+    Number(u64),
+    Any(Vec<String>),
+}
+
+/// The claim that must name the audience.
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum AudienceClaim {
+    #[default]
+    Aud,
+    Azp,
+    ClientId,
 }
 
 #[derive(Deserialize)]
@@ -54,6 +83,7 @@ struct Key {
     /// The key decides these, so a token cannot choose a weaker one.
     algorithms: Vec<Algorithm>,
     key: DecodingKey,
+    rsa_bits: Option<usize>,
 }
 
 #[derive(Clone)]
@@ -65,7 +95,8 @@ struct Verified {
 
 pub struct Provider {
     issuer: String,
-    audience: String,
+    audiences: Vec<String>,
+    audience_claim: AudienceClaim,
     claim: String,
     rules: Vec<(String, Arc<Grant>)>,
     denied_subjects: Vec<String>,
@@ -83,9 +114,14 @@ impl Provider {
         let attempt = format!("reading {}", path.display());
         let text = yaml::decode(&read(path)?).map_err(|error| CtlError::usage(&attempt, error))?;
         let settings = yaml::single(&path.display().to_string(), &text)?;
-        let Settings { issuer, audience, keys, claim, rules, denied_subjects } =
+        let Settings { issuer, audience, audience_claim, keys, claim, rules, denied_subjects } =
             settings.ok_or_else(|| CtlError::usage(&attempt, "the file is empty"))?;
-        if issuer.is_empty() || audience.is_empty() || claim.is_empty() {
+        let audiences = match audience {
+            Audience::One(name) => vec![name],
+            Audience::Number(number) => vec![number.to_string()],
+            Audience::Any(names) => names,
+        };
+        if issuer.is_empty() || audiences.is_empty() || audiences.iter().any(String::is_empty) || claim.is_empty() {
             return Err(CtlError::usage(attempt, "issuer, audience and claim must not be empty"));
         }
         let rules = rules.into_iter().map(|Rule { value, role, tenant, sets, topics, messages_per_second }| {
@@ -97,7 +133,7 @@ impl Provider {
         let keys_path = path.with_file_name("").join(keys);
         let keys = parse_keys(&read(&keys_path)?);
         let keys = keys.map_err(|cause| CtlError::usage(format!("reading {}", keys_path.display()), cause))?;
-        Ok(Self { issuer, audience, claim, rules, denied_subjects, keys, verified: Mutex::default() })
+        Ok(Self { issuer, audiences, audience_claim, claim, rules, denied_subjects, keys, verified: Mutex::default() })
     }
 
     pub fn identify(&self, token: &str, digest: Vec<u8>, now_unix_ms: u64) -> Result<Principal, Denial> {
@@ -127,24 +163,52 @@ impl Provider {
     fn claims(&self, token: &str) -> Result<Value, Denial> {
         let header = jsonwebtoken::decode_header(token).map_err(|_| invalid("it is not a signed JWT either"))?;
         let mut validation = Validation::new(header.alg);
-        validation.set_required_spec_claims(&["iss", "aud"]);
+        validation.set_required_spec_claims(&["iss"]);
         validation.set_issuer(&[&self.issuer]);
-        validation.set_audience(&[&self.audience]);
+        validation.validate_aud = false;
         // Times are compared with the clock of `Env`, at every use.
         validation.validate_exp = false;
         let mut cause = "the key set has no key of its ID and algorithm".to_owned();
         let fits = |key: &&Key| key.algorithms.contains(&header.alg) && (header.kid.is_none() || key.id == header.kid);
         for key in self.keys.iter().filter(fits) {
+            if let Some(bits) = key.rsa_bits.filter(|bits| !RSA_BITS.contains(bits)) {
+                cause = format!("its RSA key has {bits} bits, and not {} to {}", RSA_BITS.start(), RSA_BITS.end());
+                continue;
+            }
             cause = match jsonwebtoken::decode::<Value>(token, &key.key, &validation).map_err(|it| it.into_kind()) {
-                Ok(token) => return Ok(token.claims),
+                Ok(token) => return self.check_audience(&token.claims).map(|()| token.claims),
                 Err(ErrorKind::InvalidIssuer) => return Err(invalid("it is of another issuer")),
-                Err(ErrorKind::InvalidAudience) => return Err(invalid("it is for another audience")),
                 Err(ErrorKind::MissingRequiredClaim(name)) => return Err(invalid(&format!("it lacks `{name}`"))),
                 Err(ErrorKind::InvalidSignature) => "its signature is wrong".to_owned(),
                 Err(_) => "it is malformed".to_owned(),
             };
         }
         Err(invalid(&cause))
+    }
+
+    fn check_audience(&self, claims: &Value) -> Result<(), Denial> {
+        let name = match self.audience_claim {
+            // Cognito's access tokens have `aud` only if they are bound to a resource.
+            AudienceClaim::Aud if claims.get("aud").is_none() && claims["token_use"] == "access" => "client_id",
+            AudienceClaim::Aud => "aud",
+            AudienceClaim::Azp => "azp",
+            AudienceClaim::ClientId => "client_id",
+        };
+        let given = match &claims[name] {
+            Value::Null => return Err(invalid(&format!("it lacks `{name}`"))),
+            Value::Array(all) => &all[..],
+            one => std::slice::from_ref(one),
+        };
+        let is_ours = given.iter().any(|given| self.audiences.iter().any(|ours| given == ours));
+        if is_ours { Ok(()) } else { Err(invalid(&format!("it is for another audience, by its `{name}`"))) }
+    }
+
+    /// The claim of the rules. Names such as `https://example.com/roles` have dots too, so a whole name comes before a path.
+    fn claim<'a>(&self, claims: &'a Value) -> Option<&'a Value> {
+        if self.claim.starts_with('/') {
+            return claims.pointer(&self.claim);
+        }
+        claims.get(&self.claim).or_else(|| self.claim.split('.').try_fold(claims, |outer, name| outer.get(name)))
     }
 
     fn grant(&self, claims: &Value) -> Result<Verified, Denial> {
@@ -160,11 +224,15 @@ impl Provider {
         if self.denied_subjects.iter().any(|denied| denied == subject) {
             return Err(deny("the subject of the OIDC token is denied".to_owned()));
         }
-        let claim = if self.claim.starts_with('/') { claims.pointer(&self.claim) } else { claims.get(&self.claim) };
+        let claim = self.claim(claims);
+        // Entra ID leaves out the groups of a user who has more than fit into a token.
+        if claim.is_none() && claims["_claim_names"].get(&self.claim).is_some() {
+            return Err(deny(format!("the subject has too many values of the claim `{}` for its token", self.claim)));
+        }
         let has = |value: &str| match claim {
             Some(Value::Array(values)) => values.iter().any(|given| given.as_str() == Some(value)),
             // Scopes are words in one string.
-            Some(Value::String(words)) if matches!(&*self.claim, "scope" | "scp") => {
+            Some(Value::String(words)) if matches!(self.claim.trim_start_matches('/'), "scope" | "scp") => {
                 words.split(' ').any(|it| it == value)
             }
             Some(Value::String(given)) => given == value,
@@ -203,12 +271,30 @@ fn parse_key(key: &Value) -> Result<Option<Key>, String> {
         return Ok(None);
     }
     let part = |name: &str| key[name].as_str().filter(|it| !it.is_empty()).ok_or_else(|| format!("lacks `{name}`"));
+    // Some providers put a zero before a number whose top bit is set, pad the text, or leave out a coordinate's leading zeros.
+    let number = |name: &str| {
+        let text = part(name)?.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|_| format!("has no number as `{name}`"))?;
+        Ok::<_, String>(Vec::from_iter(bytes.into_iter().skip_while(|byte| *byte == 0)))
+    };
+    let point = |width: usize| {
+        let padded = |digits: Vec<u8>| {
+            BASE64_URL_SAFE_NO_PAD.encode([vec![0; width.saturating_sub(digits.len())], digits].concat())
+        };
+        Ok::<_, String>(DecodingKey::from_ec_components(&padded(number("x")?), &padded(number("y")?)))
+    };
+    let mut rsa_bits = None;
     let (mut algorithms, decoded) = match (key["kty"].as_str(), key["crv"].as_str()) {
         (Some("RSA"), _) => {
-            (vec![RS256, RS384, RS512, PS256, PS384, PS512], DecodingKey::from_rsa_components(part("n")?, part("e")?))
+            let (modulus, exponent) = (number("n")?, number("e")?);
+            rsa_bits = Some(modulus.len() * 8);
+            (
+                vec![RS256, RS384, RS512, PS256, PS384, PS512],
+                Ok(DecodingKey::from_rsa_raw_components(&modulus, &exponent)),
+            )
         }
-        (Some("EC"), Some("P-256")) => (vec![ES256], DecodingKey::from_ec_components(part("x")?, part("y")?)),
-        (Some("EC"), Some("P-384")) => (vec![ES384], DecodingKey::from_ec_components(part("x")?, part("y")?)),
+        (Some("EC"), Some("P-256")) => (vec![ES256], point(32)?),
+        (Some("EC"), Some("P-384")) => (vec![ES384], point(48)?),
         (Some("OKP"), Some("Ed25519")) => (vec![EdDSA], DecodingKey::from_ed_components(part("x")?)),
         _ => return Ok(None),
     };
@@ -217,5 +303,5 @@ fn parse_key(key: &Value) -> Result<Option<Key>, String> {
     }
     let decoded = decoded.map_err(|error| format!("cannot be read: {error}"))?;
     let id = key["kid"].as_str().map(str::to_owned);
-    Ok((!algorithms.is_empty()).then_some(Key { id, algorithms, key: decoded }))
+    Ok((!algorithms.is_empty()).then_some(Key { id, algorithms, key: decoded, rsa_bits }))
 }
