@@ -303,9 +303,10 @@ impl ClusterState {
     // ---- topics ----
 
     fn with_topics<T>(&mut self, index: u64, call: impl FnOnce(&mut Topics, &mut topics::Context<'_>) -> T) -> T {
+        let rules = self.rules();
         let Self { request_ms, changes, placement, groups, security, .. } = self;
         let (request_ms, members) = (*request_ms, placement.members());
-        let mut cx = topics::Context { index, request_ms, changes, members, groups, tenants: security.tenants() };
+        let mut cx = topics::Context { index, rules, request_ms, changes, members, groups, tenants: security.tenants() };
         call(&mut self.topics, &mut cx)
     }
 
@@ -331,6 +332,7 @@ impl ClusterState {
             let tenants = self.security.tenants();
             self.placement.forget_migrations(|name| tenants.check_exists(tenant_of(name)).is_err());
         }
+        self.topics.tenants_changed(self.security.tenants());
         if *self.security.tenants().reservations() != reserved {
             self.with_placement(index, Placement::reservations_changed);
         }

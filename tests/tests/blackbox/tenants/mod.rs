@@ -5,6 +5,7 @@ mod handlers;
 mod identity;
 mod limits;
 mod rights;
+mod sinks;
 
 use std::fs;
 use std::path::Path;
