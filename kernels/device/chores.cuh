@@ -48,7 +48,9 @@ RF_FN bool is_due(const Params &p, const Shared &s, const KnownShard &here) {
 RF_FN u32 expire_records(const Params &p, Shared &s, const KnownShard &here, u32 first) {
     const SetEntry *set;
     const u64 after_ms = expiry_of(p, s, here, set), now_ms = s.now_hlc >> RINGFLEET_HLC_COUNTER_BITS;
-    if (after_ms == 0 || after_ms > now_ms) return 0;
+    // Expiry lags as far as the worker's timers do, so it overtakes none.
+    const u64 device_ms = s.now_ns / 1000000, idle_ms = after_ms + device_ms - min(device_ms, s.timers_next_ms);
+    if (after_ms == 0 || idle_ms > now_ms) return 0;
     const KeyTable table = table_of(p, here);
     const u32 records = table.capacity + (set->dense ? 0 : APART);
     u32 expired = 0;
@@ -57,7 +59,7 @@ RF_FN u32 expire_records(const Params &p, Shared &s, const KnownShard &here, u32
         if (!set->dense && at < table.capacity && __ldcg(table.words() + at) <= LEFT) continue;
         RecordHeader *header = table.header(at);
         const u64 stamp = header->hlc & HLC_MAX;
-        if (is_dormant(header->hlc) || stamp >> RINGFLEET_HLC_COUNTER_BITS >= now_ms - after_ms) continue;
+        if (is_dormant(header->hlc) || stamp >> RINGFLEET_HLC_COUNTER_BITS >= now_ms - idle_ms) continue;
         // No generation of this record has been as high as this stamp, so its timers find it gone.
         *header = {stamp + 1, (stamp + 1) | RECORD_STOPPED};
         if (set->keeps) *reinterpret_cast<Keep *>(reinterpret_cast<char *>(header + 1) + facts_of(set->type_index).state_bytes) = {};
@@ -102,7 +104,7 @@ RF_FN void expire_actors(const Params &p, Shared &s, u32 me) {
 
 // Uniform over the block.
 RF_SLOW void do_chores(const Params &p, Shared &s, u32 me) {
-    const bool expires = s.now_ns >= s.expiry_ns;
+    const bool expires = s.now_ns >= s.expiry_ns && s.timers_next_ms > OVERDUE_MS;
     __syncthreads();
     if (s.sweep != NONE) sweep_shard(p, s);
     if (expires) expire_actors(p, s, me);

@@ -42,11 +42,15 @@ RF_SLOW bool reserve_timers(Shared &s, u32 wanted, u32 &first) {
     return false;
 }
 
+// The due time of a timer that fell due in an image. No actor expires before such timers have fired (chores.cuh).
+static constexpr u64 OVERDUE_MS = 1;
+
+// Rounded up, so that at least the delay passes.
+RF_FN u64 due_after(const Shared &s, u32 delay_ms) { return (s.now_ns + 999999) / 1000000 + delay_ms; }
+
 // Stores the timer of a reserved index.
-RF_FN void arm_timer(const Params &p, Shared &s, u32 me, u32 index, const void *message, u32 delay_ms, u64 number) {
+RF_FN void arm_timer(const Params &p, Shared &s, u32 me, u32 index, const void *message, u64 due_ms, u64 number) {
     const u32 slot = timer_slot_for(p, s, me, index);
-    // Rounded up, so that at least the delay passes.
-    const u64 due_ms = (s.now_ns + 999999) / 1000000 + delay_ms;
     Timer &timer = timer_at(p, me, slot);
     copy_message(timer.envelope, message);
     timer.due_ms = due_ms;
@@ -61,7 +65,7 @@ RF_SLOW void set_timer(const Params &p, Shared &s, u32 me, u32 index, const Enve
     Envelope e = message;
     e.from_key = generation;
     e.bits |= FLAG_FIRED << RINGFLEET_FLAGS_SHIFT;
-    arm_timer(p, s, me, index, &e, delay_ms, s.timers_set + index);
+    arm_timer(p, s, me, index, &e, due_after(s, delay_ms), s.timers_set + index);
 }
 
 // One thread, behind a batch and before any timer is freed.

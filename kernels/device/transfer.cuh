@@ -44,7 +44,7 @@ RF_FN void give_timers(const Params &p, Shared &s, u32 me, Transfer &transfer) {
     for (u32 k = threadIdx.x; k < transfer.timers; k += THREADS) {
         const MovedTimer &moved = timers_of(transfer)[k];
         const u32 index = s.timers_used + k;
-        arm_timer(p, s, me, index, moved.envelope, (u32)moved.due_ms, s.timers_set + index);
+        arm_timer(p, s, me, index, moved.envelope, moved.due_ms == 0 ? OVERDUE_MS : due_after(s, (u32)moved.due_ms), s.timers_set + index);
         count(s, RF_COUNTER(timers_restored));
     }
     __syncthreads();

@@ -36,6 +36,7 @@ use ringfleet_proto::{
 use ringfleet_runs::Queue;
 use tokio::sync::{Notify, mpsc, oneshot};
 
+pub(crate) use self::migration::age_image;
 pub(crate) use self::redeploy::convert_image;
 use crate::{
     devices::Handle,

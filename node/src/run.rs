@@ -530,6 +530,7 @@ impl Node {
         proto.set_timerless_types(
             self.types.iter().map(|ty| (!ty.may_set_timers()).then_some(ty.state_bytes)).collect(),
         );
+        proto.set_image_ageing(crate::agent::age_image);
         let longest = self.types.iter().map(|ty| ty.kinds.iter().map(|kind| kind.bytes).max().unwrap_or(0));
         proto.set_longest_messages(longest.collect());
         proto.set_queue_memory(self.shared.snapshot().overload.budget_bytes);

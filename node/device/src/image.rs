@@ -27,8 +27,8 @@
 //! ```
 //!
 //! Nothing in it says where it lay, so the same actors make the same bytes on every device. A timer has what was left of its delay: it fires
-//! late by the time in an image and up to 2 ms, and never early, whatever the clocks of two nodes say. The digest (XXH64) finds damage, not
-//! forgery.
+//! up to 2 ms late, and never early. The driver takes the time in an image off the delays, and a timer with none left fires before any
+//! actor of its worker expires. The digest (XXH64) finds damage, not forgery.
 //!
 //! **Room for timers is not reserved**, neither by the assignment nor at the source. A restore may thus be refused `no_room` until other timers of
 //! the worker have fired, and for good where the image has more than a worker holds. The image stays, and fits a worker with more room.

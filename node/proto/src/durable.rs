@@ -59,6 +59,8 @@ pub struct Part {
     pub channels: Vec<ChannelCut>,
     /// The state layouts of the images, so that a later build can convert them.
     pub types: Vec<TypeReport>,
+    /// Unix time by which its images had been captured. The delays of their timers count from then.
+    pub captured_ms: Option<u64>,
 }
 
 /// Consecutive messages of one client session to one shard. A record of generation 0 has only changes of producers.
@@ -178,6 +180,8 @@ pub struct StoredShard {
     pub shard: ShardId,
     /// Its actors and timers, in this build's state layout.
     pub image: Option<ShardImage>,
+    /// Unix time by which that image had been captured.
+    pub captured_ms: Option<u64>,
     /// Its duplicate filters at the cut.
     pub filters: Vec<FilterState>,
     /// The channels to it, each with the incarnation of its sender.

@@ -29,6 +29,12 @@ pub(super) fn collect_image(proto: &mut NodeProto, pump: &Pump, status: Status) 
     }
 }
 
+/// Takes the time that has passed off the delays of an image's timers.
+pub(crate) fn age_image(image: ShardImage, elapsed_ms: u32) -> ShardImage {
+    let aged = Image::from_shared(image.bytes).with_timer_delays(|delay_ms| delay_ms.saturating_sub(elapsed_ms));
+    ShardImage { bytes: aged.into_shared(), ..image }
+}
+
 impl Agent {
     pub(super) fn restore(
         &self,

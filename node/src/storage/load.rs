@@ -117,6 +117,9 @@ impl Load {
                 let Some(stored) = shards.get_mut(&shard) else { continue };
                 let image = self.in_own_layout(stored.shard.set, Image::from_shared(image), &reader)?;
                 let (actors, timers) = image.counts();
+                // An earlier release has recorded only when the cut began, and what ran last during it.
+                let estimate = || manifest.time_ms.max(image.newest_stamp().wall_ms());
+                stored.captured_ms = Some(reader.captured_ms().unwrap_or_else(estimate));
                 stored.image = Some(ShardImage { bytes: image.into_shared(), actors, timers });
                 stored.filters = filters;
                 stored.producers = producers;

@@ -38,6 +38,7 @@ impl Uploader {
         let used: BTreeSet<&str> =
             upload.part.shards.iter().filter_map(|cut| Some(type_names.get(&cut.shard.set.0)?.as_str())).collect();
         upload.part.types = context.common.types.iter().filter(|ty| used.contains(ty.name)).map(type_report).collect();
+        upload.part.captured_ms = Some(context.common.env.wall_ms());
         let checkpoint = upload.checkpoint;
         let shadow = upload.shadow.take().map(|cut| ShadowReader::new(&context, cut));
         context.count(|it| *if shadow.is_some() { &mut it.cuts_shadowed } else { &mut it.cuts_drained } += 1);

@@ -23,6 +23,9 @@ pub(crate) struct Index {
     pub channels: Vec<ChannelEntry>,
     /// The envelopes of all channels, one after another.
     pub in_flight: Content,
+    /// Unix time by which its images had been captured. Releases up to 5e14d803 neither write nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub captured_ms: Option<u64>,
 }
 
 impl Header for Index {

@@ -58,6 +58,12 @@ impl PartReader {
         &self.index.types
     }
 
+    /// Unix time by which its images had been captured, unless its release did not record that.
+    #[must_use]
+    pub fn captured_ms(&self) -> Option<u64> {
+        self.index.captured_ms
+    }
+
     /// If it is a delta: its parent checkpoint, and the digest of the same node's part there.
     #[must_use]
     pub fn parent(&self) -> Option<(u64, u64)> {

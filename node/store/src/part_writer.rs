@@ -183,6 +183,7 @@ impl PartWriter {
             shards: entries,
             channels,
             in_flight,
+            captured_ms: part.captured_ms,
         };
         let object = frame::encode_with(&index, index.version(), 0, |_| {});
         store.put(&keys::index(prefix, checkpoint, incarnation), object.clone()).await?;

@@ -79,7 +79,7 @@ fn part(images: &[Vec<u8>]) -> Part {
         incarnation: 7,
         shards: (0..).zip(images).map(cut).collect(),
         channels: vec![channel(0), channel(9)],
-        types: vec![],
+        ..Part::default()
     }
 }
 

@@ -146,6 +146,9 @@ impl Core {
             let generation = slot.map_or(PendingTimer::NO_GENERATION, |slot| unsafe { slot.keep.as_ref() }.generation);
             let due_ms = self.now_ns.div_ceil(NS_PER_MS) + u64::from(timer.delay_ms);
             self.timers.set(Timer { due_ms, generation, shard: shard.pack(), envelope });
+            if timer.delay_ms == 0 {
+                self.expiry.overdue_ms = Some(due_ms);
+            }
             self.out.counters.timers_restored += 1;
         }
         self.out.counters.actors_now += u64::from(open.live);

@@ -206,6 +206,29 @@ fn idle_actors_expire_by_the_timestamps_in_their_image_and_their_memory_is_retur
 }
 
 #[test]
+fn timers_that_are_due_fire_before_their_actors_expire() {
+    let (keys, marked) = (keys(3_000), digest([99]));
+    for mut rig in rigs() {
+        let set = rig.deploy("test.tally", KeySpace::Hashed, 1, UNLIMITED);
+        let timers = set.tell_each(&keys[1..], &Later { delay_ms: HOUR_MS as u32 });
+        rig.run(&[set.tell(keys[0], &mark(1)), timers].concat(), 3_000);
+        let earlier = Hlc::from_wall_ms(SystemClock.wall_ms() - 2 * HOUR_MS);
+        let image = rig.capture(set.shard(0)).with_stamps_up_to(earlier).with_timer_delays(|_| 0);
+
+        // The search is due while the timers wait, and has every chance to come first.
+        let budget = |pause_timers| Control::Budget { messages: 1 << 16, timers: 1 << 16, pause_timers };
+        rig.submit(budget(true));
+        rig.restore(set.shard(0), &image);
+        configure(&mut rig, set, HOUR_MS, false);
+        rig.commit_routes();
+        rig.submit(budget(false));
+        rig.counts("the timers", |total| total.in_flight() == 0 && total.expired > 0);
+        rig.counts("one idle actor", |total| (total.expired, total.dead_total()) == (1, 0));
+        assert!(rig.digests(set) == keys[1..].iter().map(|&key| (key, marked)).collect());
+    }
+}
+
+#[test]
 #[ignore = "full tier: emulator"]
 fn full_emulator_shards_grow_fill_and_expire_on_one_and_two_gpus() {
     let tests = [
@@ -214,6 +237,7 @@ fn full_emulator_shards_grow_fill_and_expire_on_one_and_two_gpus() {
         "a_shard_at_its_limit_refuses_new_keys_alone_unless_it_recovers",
         "a_full_device_refuses_new_keys_holds_a_recovery_back_and_takes_them_when_memory_is_freed",
         "idle_actors_expire_by_the_timestamps_in_their_image_and_their_memory_is_returned",
+        "timers_that_are_due_fire_before_their_actors_expire",
     ];
     for gpus in [1, 2] {
         emulated::run(gpus, module_path!(), &tests);

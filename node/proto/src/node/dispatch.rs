@@ -64,6 +64,12 @@ impl NodeProto {
         self.migrations.piece_bytes = Some(bytes);
     }
 
+    /// Gives the function that takes so many milliseconds off the delays of an image's timers.
+    #[doc(hidden)]
+    pub fn set_image_ageing(&mut self, age: fn(ShardImage, u32) -> ShardImage) {
+        self.migrations.age_image = Some(age);
+    }
+
     /// Returns whether anything changed.
     pub(super) fn advance_migrations(&mut self) -> bool {
         if self.migrations.is_empty() {
@@ -318,6 +324,7 @@ impl NodeProto {
         self.held_back.iter().for_each(|set| *congested.to_mut().entry(*set).or_default() += 1);
         let congested = &*congested;
         let mut cx = flow::Context { now: *now, residence, links, congested, outbound, ledger, dead_letters, effects };
+        self.flow.hold_timers(self.durable.holds_timers());
         self.flow.regulate(&mut cx);
     }
 

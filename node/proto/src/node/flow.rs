@@ -83,6 +83,8 @@ pub(super) struct Flow {
     peers: BTreeMap<LinkId, (Pressure, Pressure)>,
     /// The union of `own` and the peers'.
     cluster: Pressure,
+    /// Whether timers wait for another reason than pressure.
+    holds_timers: bool,
     /// Something has changed since the last evaluation.
     stale: bool,
     /// The length of all channels at the last evaluation.
@@ -124,6 +126,11 @@ impl Flow {
     /// Forces an evaluation at the next [`Flow::regulate`].
     pub fn mark_stale(&mut self) {
         self.stale = true;
+    }
+
+    /// Makes the timers of all devices wait, or go on.
+    pub fn hold_timers(&mut self, holds: bool) {
+        self.stale |= std::mem::replace(&mut self.holds_timers, holds) != holds;
     }
 
     pub fn due_ns(&self) -> Option<u64> {
@@ -280,7 +287,8 @@ impl Flow {
         let limit =
             cx.outbound.len() - unsent as usize + grant(unsent) as usize + EGRESS_RESERVE.min(queues as usize / 8 + 1);
         cx.outbound.set_egress_limit(limit, self.own != Pressure::default());
-        let (timers, pause_timers) = (self.budget / 2 / TIMER_COST / devices.max(1), self.cluster.all);
+        let (timers, pause_timers) =
+            (self.budget / 2 / TIMER_COST / devices.max(1), self.cluster.all || self.holds_timers);
         for at in 0..self.devices.len() {
             let device = &mut self.devices[at];
             let messages = grant(device.used());

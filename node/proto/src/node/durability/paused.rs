@@ -1,5 +1,6 @@
 //! Shards that a cut or a recovery has taken out of service, and their images (C5, C7).
 
+use ringfleet_abi::limits::HLC_AHEAD_MS_MAX;
 use ringfleet_abi::{Control, DeviceIndex, Epoch, KeySpace, LostReason, ShardId, Status, TransferError};
 
 use super::recovery::NO_ROOM_REMEDY;
@@ -9,7 +10,7 @@ use crate::limits::MIGRATION_RETRY_MS;
 use crate::node::migration::explain;
 use crate::node::residence::{Residence, Resident, State};
 use crate::node::{RestoreTimers, ShardImage};
-use crate::now::NS_PER_MS;
+use crate::now::{NS_PER_MS, Now};
 
 /// A copy stops all shards of a GPU worker. Beside shards that run, it must end long before their backlog counts as overload (C9).
 const COPY_BYTES_MAX: u64 = 16 << 20;
@@ -39,6 +40,8 @@ pub(super) struct Paused {
     pub image: Option<ShardImage>,
     /// When this node captured the image.
     captured_ns: Option<u64>,
+    /// Of an image from the store: the Unix time by which it had been captured.
+    pub stored_ms: Option<u64>,
     /// The earliest time for the next restore.
     restore_ns: u64,
     /// Why the device refused the last capture or restore.
@@ -47,7 +50,19 @@ pub(super) struct Paused {
 
 impl Paused {
     fn new(epoch: Epoch, step: Step) -> Self {
-        Self { epoch, step, image: None, captured_ns: None, restore_ns: 0, refusal: None }
+        Self { epoch, step, image: None, captured_ns: None, stored_ms: None, restore_ns: 0, refusal: None }
+    }
+
+    /// The least time that has passed since its image was captured, so that no timer fires early.
+    fn elapsed_ms(&self, now: Now) -> u32 {
+        let elapsed_ms = match self.captured_ns {
+            Some(since_ns) => now.mono_ns.saturating_sub(since_ns) / NS_PER_MS,
+            // Another clock has told that time (C6). Any stored image is older than the 1 ms by which its delays were rounded up.
+            None => {
+                self.stored_ms.map_or(0, |ms| now.wall_ms.saturating_sub(ms).saturating_sub(HLC_AHEAD_MS_MAX)).max(1)
+            }
+        };
+        elapsed_ms.try_into().unwrap_or(u32::MAX)
     }
 
     pub(super) fn timers(&self) -> u64 {
@@ -126,15 +141,12 @@ impl Durable {
             };
             is_done = false;
             refused = refused.or(paused.refusal.map(|why| (shard, why)));
-            let (restore_ns, captured_ns) = (paused.restore_ns, paused.captured_ns);
+            let (restore_ns, elapsed_ms) = (paused.restore_ns, paused.elapsed_ms(cx.now));
             let Some(image) = paused.image.clone().filter(|_| paused.step == Step::Emptied) else { continue };
             if cx.residence.resident(shard).is_none() || !self.has_passed(cx.now, restore_ns) {
                 continue;
             }
-            // An image from the store is older than the 1 ms by which its capture rounded the delays up.
-            let elapsed_ms = captured_ns.map_or(1, |since_ns| cx.now.mono_ns.saturating_sub(since_ns) / NS_PER_MS);
-            let timers = RestoreTimers::Running { elapsed_ms: elapsed_ms.try_into().unwrap_or(u32::MAX) };
-            cx.residence.restore_image(shard, image, timers, cx.effects);
+            cx.residence.restore_image(shard, image, RestoreTimers::Running { elapsed_ms }, cx.effects);
             self.paused.entry(shard).and_modify(|paused| paused.step = Step::Restoring);
         }
         let problem = refused.map(|(shard, why)| {

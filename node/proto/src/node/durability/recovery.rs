@@ -21,6 +21,10 @@ use crate::now::{NS_PER_MS, Now};
 const REFUSED_MS_MAX: u64 = 2_000;
 /// How long a recovery that has dropped an actor's message waits before it starts over.
 const RETRY_MS: u64 = 10_000;
+/// The longest that a node's timers wait for a replay. Those of other sets wait too, so a slow replay goes on beside them.
+const TIMERS_WAIT_MS_MAX: u64 = 5_000;
+/// Time for the workers to hear that timers wait, before they get the overdue ones.
+const TIMERS_NOTICE_MS: u64 = 20;
 /// What an operator can do about a device without room.
 pub(super) const NO_ROOM_REMEDY: &str =
     "free memory there, or restart the node with a larger --arena-mib (GPU) or --actor-memory-mib (CPU)";
@@ -31,8 +35,12 @@ pub(super) struct Recovery {
     /// Whether the checkpoint is of another group, whose sessions are not this cluster's.
     pub is_foreign: bool,
     is_loading: bool,
-    /// The images, once the store has been read and until they are restored.
-    images: Option<Vec<(ShardId, ShardImage)>>,
+    /// The images and the times of their capture, once the store has been read and until they are restored.
+    images: Option<Vec<(ShardId, ShardImage, Option<u64>)>>,
+    /// Whether restored timers could overtake the journal, and have yet to be told to wait.
+    must_hold_timers: bool,
+    /// Until when they wait at most.
+    timers_wait_ns: Option<u64>,
     is_restoring: bool,
     /// When every clock is past the timestamps of the abandoned timeline.
     start_ns: u64,
@@ -81,7 +89,7 @@ impl Durable {
         let mut images = Vec::new();
         for mut stored in shards {
             let shard = stored.shard;
-            images.extend(stored.image.take().map(|image| (shard, image)));
+            images.extend(stored.image.take().map(|image| (shard, image, stored.captured_ms)));
             if let Some(placed) = cx.residence.placed(shard) {
                 cx.dictionaries.restore(shard, placed.epoch, std::mem::take(&mut stored.dictionary), cx.now.mono_ns);
                 let mut producers = stored.replay_producers();
@@ -93,7 +101,18 @@ impl Durable {
             let replay = Replay::of(stored, &plan.sets);
             recovery.feeds.insert(shard, Feed { replay, fed: 0, retry_ns: 0, refused: None, is_done: false });
         }
+        recovery.must_hold_timers = images.iter().any(|(_, image, _)| image.timers > 0)
+            && recovery.feeds.values().any(|feed| feed.replay.journaled > 0);
         recovery.images = Some(images);
+    }
+
+    /// Whether the node's timers wait for a replay. Else a timeout that fell due in an outage would overtake the acknowledged message
+    /// that had come in time.
+    pub fn holds_timers(&self) -> bool {
+        self.groups.iter().any(|group| {
+            matches!(group.phase, Phase::Restoring | Phase::Replaying)
+                && group.recovery.as_ref().is_some_and(|recovery| recovery.timers_wait_ns.is_some())
+        })
     }
 
     pub(super) fn stop_group(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
@@ -126,6 +145,7 @@ impl Durable {
 
     pub(super) fn restore_group(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
         let recovery = group.recovery.as_mut()?;
+        recovery.timers_wait_ns.take_if(|until_ns| self.has_passed(cx.now, *until_ns));
         if !recovery.is_restoring {
             let residence = &*cx.residence;
             let is_ready = |shard: &ShardId| {
@@ -135,10 +155,15 @@ impl Durable {
             if !(group.shards.iter().all(is_ready) && self.has_passed(cx.now, recovery.start_ns)) {
                 return None;
             }
-            for (shard, image) in recovery.images.take()? {
+            if std::mem::take(&mut recovery.must_hold_timers) {
+                recovery.timers_wait_ns = Some(cx.now.mono_ns + TIMERS_WAIT_MS_MAX * NS_PER_MS);
+                recovery.start_ns = cx.now.mono_ns + TIMERS_NOTICE_MS * NS_PER_MS;
+                return self.restore_group(group, cx);
+            }
+            for (shard, image, captured_ms) in recovery.images.take()? {
                 let Some(paused) = self.paused.get_mut(&shard) else { continue };
                 cx.ledger.node_in += u64::from(image.timers);
-                (paused.step, paused.image) = (Step::Emptied, Some(image));
+                (paused.step, paused.image, paused.stored_ms) = (Step::Emptied, Some(image), captured_ms);
             }
             recovery.is_restoring = true;
         }
@@ -146,7 +171,8 @@ impl Durable {
     }
 
     pub(super) fn replay(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
-        let feeds = &mut group.recovery.as_mut()?.feeds;
+        let Recovery { feeds, timers_wait_ns, .. } = group.recovery.as_mut()?;
+        timers_wait_ns.take_if(|until_ns| self.has_passed(cx.now, *until_ns));
         let (mut is_done, mut stuck) = (true, None);
         for &shard in &group.shards {
             // The device was lost: another recovery follows.

@@ -7,6 +7,7 @@ use super::transfer::Upload;
 use super::{Context, Migration, ShardImage, Step};
 use crate::control::migration::{MigrationEvent, MigrationPhase};
 use crate::node::residence::{Resident, State};
+use crate::now::NS_PER_MS;
 use crate::wire::transfer::PIECES_SINCE;
 
 /// Smaller images are not reported: the report extends the coordinator's timeout, but delays those behind it.
@@ -79,8 +80,9 @@ impl Migration {
         cx.residence.submit(resident.device, control, cx.effects);
     }
 
-    pub(super) fn flush_captured(&self, cx: &mut Context<'_>) -> Option<Step> {
+    pub(super) fn flush_captured(&mut self, cx: &mut Context<'_>) -> Option<Step> {
         let (_, resident) = cx.residence.resident(self.shard()).filter(|_| self.image.is_some())?;
+        self.times.emptied = Some(cx.now.mono_ns);
         Some(Step::Flushing(cx.residence.request_flush(resident.device, cx.effects)))
     }
 
@@ -116,6 +118,11 @@ impl Migration {
         }
         self.marks.clear();
         self.times.captured = Some(cx.now.mono_ns);
+        // The wait for receivers and the store counts for timers, as it does for idle actors.
+        let waited_ms = self.times.emptied.map_or(0, |since_ns| cx.now.mono_ns.saturating_sub(since_ns) / NS_PER_MS);
+        if let Some(age) = self.age_image.filter(|_| waited_ms > 0) {
+            self.image = self.image.take().map(|image| age(image, waited_ms.try_into().unwrap_or(u32::MAX)));
+        }
         let bytes = self.image_bytes() + cx.dictionaries.list(shard).len() as u64;
         if bytes >= REPORTED_BYTES_MIN {
             cx.effects.push(self.report(MigrationEvent::Captured { bytes }));

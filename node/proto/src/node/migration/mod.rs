@@ -106,8 +106,12 @@ enum Step {
 #[derive(Debug, Default)]
 struct Times {
     paused: Option<u64>,
+    /// When the source's device gave the last piece.
+    emptied: Option<u64>,
     captured: Option<u64>,
     sent: Option<u64>,
+    /// When the last piece began to arrive.
+    arriving: Option<u64>,
     received: Option<u64>,
     loaded: Option<u64>,
     decided: Option<u64>,
@@ -126,6 +130,7 @@ struct Migration {
     pieces_loaded: usize,
     /// The size of the pieces to capture; `None` for a target that takes only whole images.
     piece_bytes: Option<u32>,
+    age_image: Option<fn(ShardImage, u32) -> ShardImage>,
     /// The last piece, with the count of all actors.
     image: Option<ShardImage>,
     /// Messages that the shard sent and that travel with it.
@@ -168,6 +173,7 @@ impl Migration {
             pieces: Vec::new(),
             pieces_loaded: 0,
             piece_bytes: None,
+            age_image: None,
             image: None,
             messages: VecDeque::new(),
             in_custody: is_source,
@@ -277,7 +283,7 @@ impl Migration {
     }
 
     fn finish(&mut self, cx: &mut Context<'_>) {
-        let Times { paused, captured, sent, received, loaded, decided } = self.times;
+        let Times { paused, captured, sent, received, loaded, decided, .. } = self.times;
         let now = Some(cx.now.mono_ns);
         let us =
             |from: Option<u64>, to: Option<u64>| from.zip(to).map_or(0, |(from, to)| to.saturating_sub(from) / 1000);
@@ -342,6 +348,8 @@ pub(super) struct Migrations {
     all: Vec<Migration>,
     /// In place of [`TRANSFER_PIECE_BYTES`].
     pub piece_bytes: Option<u32>,
+    /// Takes so many milliseconds off the delays of an image's timers.
+    pub age_image: Option<fn(ShardImage, u32) -> ShardImage>,
 }
 
 impl Migrations {
@@ -378,7 +386,11 @@ impl Migrations {
             let is_ours = entry.source.incarnation == own || entry.target.incarnation == own;
             if is_ours && self.all.iter().all(|migration| migration.view.id != entry.id) {
                 let piece_bytes = Some(self.piece_bytes.unwrap_or(TRANSFER_PIECE_BYTES));
-                self.all.push(Migration { piece_bytes, ..Migration::new(*entry, own, now.mono_ns) });
+                self.all.push(Migration {
+                    piece_bytes,
+                    age_image: self.age_image,
+                    ..Migration::new(*entry, own, now.mono_ns)
+                });
             }
         }
         let was_busy = !self.all.is_empty();

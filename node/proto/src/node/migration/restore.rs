@@ -135,7 +135,7 @@ impl Migration {
             return if self.timers() == 0 { self.open(cx) } else { Some(self.unload(resident, cx)) };
         }
         // A capture rounds delays up by at most 1 ms. Subtracting that much keeps old timers ahead of new ones with the same delay.
-        let since_ns = self.times.captured.or(self.times.loaded)?;
+        let since_ns = self.times.captured.or(self.times.loaded.and(self.times.arriving))?;
         let rounded_ns = if self.timers() > 0 { since_ns + NS_PER_MS } else { 0 };
         if !self.is_due(cx.now, rounded_ns.max(self.retry_ns.unwrap_or(0))) {
             return None;

@@ -81,6 +81,9 @@ impl Migration {
         chunk: &[u8],
         cx: &mut Context<'_>,
     ) -> Result<(), (String, bool)> {
+        if is_last {
+            self.times.arriving.get_or_insert(cx.now.mono_ns);
+        }
         let length = end - self.downloaded;
         if self.download.is_empty() {
             self.download = image_buffers::take(length);

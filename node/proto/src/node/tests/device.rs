@@ -123,6 +123,8 @@ pub struct Device {
     closed: HashSet<u32>,
     /// Shards that were restored with timers.
     given_timers: HashSet<u32>,
+    /// What was taken off the delays of each shard's timers before they last started.
+    pub aged_ms: HashMap<u32, u64>,
     pub snapshots: u64,
     /// The ticket of a halt, and whether that is answered.
     halt: Option<(u64, bool)>,
@@ -177,6 +179,7 @@ impl Device {
             restoring: HashMap::new(),
             closed: HashSet::new(),
             given_timers: HashSet::new(),
+            aged_ms: HashMap::new(),
             snapshots: 0,
             halt: None,
             deferred: Vec::new(),
@@ -317,6 +320,16 @@ impl Device {
         self.submit(Control::Restore { shard, epoch, digest: 0 });
     }
 
+    /// Notes the time in a row of its own.
+    pub fn age_image(image: ShardImage, elapsed_ms: u32) -> ShardImage {
+        let row = [u64::from(elapsed_ms), HANDLED, 0];
+        ShardImage { bytes: [&image.bytes[..], bytemuck::cast_slice(&row)].concat().into(), ..image }
+    }
+
+    pub fn is_closed(&self, shard: ShardId) -> bool {
+        self.closed.contains(&shard.pack())
+    }
+
     /// The state of a shard is its lineage and the sequence numbers of its actors. Odd shards claim timers; the first needs several chunks.
     fn capture(&mut self, shard: ShardId, checker: &Checker) -> ShardImage {
         let pieces = self.pieces_given.remove(&shard.pack()).unwrap_or(0);
@@ -351,6 +364,10 @@ impl Device {
         if timers != RestoreTimers::Parked {
             checker.last.retain(|(_, target), _| !Checker::is_of(*target, shard));
             checker.last.extend(of_kind(HANDLED).map(|&[sender, target, seq]| ((sender, target ^ HANDLED), seq)));
+        }
+        if let RestoreTimers::Running { elapsed_ms } = timers {
+            let before: u64 = rows[1..].iter().filter(|row| row[1] == HANDLED && row[2] == 0).map(|row| row[0]).sum();
+            self.aged_ms.insert(shard.pack(), before + u64::from(elapsed_ms));
         }
         let keeps_rounding = image.timers > 0 && timers == RestoreTimers::Running { elapsed_ms: 0 };
         assert!(!keeps_rounding, "C5, C8: a new timer of {shard} can overtake a restored one with the same delay");

@@ -228,6 +228,37 @@ fn a_source_that_cannot_reach_its_target_gives_up_and_resumes() {
     net.assert_lossless(1);
 }
 
+#[test]
+fn the_time_that_a_captured_shard_waits_for_its_receivers_counts_for_its_timers() {
+    const CUT_MS: u64 = 300;
+    let aged_ms = |seed| {
+        let mut net = Net::with_migrations(seed, Faults::NONE);
+        net.nodes.iter_mut().for_each(|node| node.proto.set_image_ageing(super::device::Device::age_image));
+        load(&mut net, 300, 30);
+        let (shard, source) = (net.view.shards[1].shard_id(), net.view.shards[1].node as usize - 1);
+        let target = (source + 1) % 3;
+        net.migrate(1, target);
+        while !net.nodes[source].devices.iter().any(|device| device.is_closed(shard)) {
+            load(&mut net, 1, 100);
+        }
+        let captured_ns = net.now_ns;
+        for _ in 0..CUT_MS * NS_PER_MS / STEP_NS {
+            net.wires_of(End::Node(source)).into_iter().for_each(|wire| net.cut_between_nodes(wire));
+            net.step();
+        }
+        loop {
+            net.step();
+            if let Some(&aged_ms) = net.nodes[target].devices.iter().find_map(|it| it.aged_ms.get(&shard.pack())) {
+                assert!(aged_ms <= (net.now_ns - captured_ns) / NS_PER_MS + 1, "seed {seed}: its timers are early");
+                return aged_ms;
+            }
+            assert!(net.now_ns < captured_ns + MIGRATION_STALL_MS * NS_PER_MS, "seed {seed}: it does not arrive");
+        }
+    };
+    // Not every shard has a message in flight when it is captured.
+    assert!((1..=30).any(|seed| aged_ms(seed) >= CUT_MS - 10));
+}
+
 /// Moves a shard whose capture takes 300 pieces. Returns the most that the target had loaded while the source still captured.
 fn pieces_loaded_during_the_capture(version: u16) -> u64 {
     let mut net = Net::with_migrations(1, Faults::NONE);
