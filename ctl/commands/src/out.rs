@@ -1,5 +1,7 @@
 //! Output: data to stdout as a table, JSON or YAML; everything else to stderr.
 
+#[doc(hidden)]
+pub mod capture;
 pub mod terminal;
 
 use std::fmt;
@@ -87,6 +89,9 @@ pub fn properties(pairs: &[(&str, String)]) -> String {
 
 /// Writes text to stdout. A reader that went away (`| head`) ends the verb quietly, as it should.
 pub fn write_text(text: &str) -> CtlResult {
+    if capture::keep(text) {
+        return Ok(());
+    }
     let mut stdout = io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CtlError::failed("writing to stdout", error)),
@@ -96,7 +101,9 @@ pub fn write_text(text: &str) -> CtlResult {
 
 /// Says a line to people, on stderr. If it cannot be written, as where that is closed or on a full disk, the verb goes on.
 pub fn say(line: impl fmt::Display) {
-    let _ = writeln!(io::stderr(), "{line}");
+    if !capture::keep("") {
+        let _ = writeln!(io::stderr(), "{line}");
+    }
 }
 
 /// Prints `value` in the wanted form; `table` makes the text for people.

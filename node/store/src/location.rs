@@ -1,5 +1,6 @@
 //! Where a store is.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -22,12 +23,27 @@ pub enum Location {
     },
 }
 
+type Opener = Box<dyn Fn(&Location) -> Arc<dyn Backend>>;
+
+thread_local! {
+    static SIMULATED: RefCell<Option<Opener>> = const { RefCell::new(None) };
+}
+
 impl Location {
+    /// For the simulator: on this thread, every location has the backend that `open` gives. `None` ends that.
+    #[doc(hidden)]
+    pub fn simulate(open: Option<Opener>) {
+        SIMULATED.set(open);
+    }
+
     /// The backend for this location, with the key file in [`KEYS_VARIABLE`]. Sends no request.
     ///
     /// # Errors
     /// [`StoreError::Unusable`] if the settings are incomplete.
     pub fn backend(&self) -> Result<Arc<dyn Backend>, StoreError> {
+        if let Some(backend) = SIMULATED.with_borrow(|open| open.as_ref().map(|open| open(self))) {
+            return Ok(backend);
+        }
         let backend = match self {
             Self::Folder(root) => {
                 Folder::new(root).map(|folder| Arc::new(folder) as _).map_err(|error| error.to_string())

@@ -23,6 +23,7 @@ use crate::world::name_of;
 /// Runs a whole cluster in one thread and virtual time.
 #[derive(Debug, Parser)]
 #[command(name = "sim", no_binary_name = true, args_override_self = true)]
+#[command(after_help = "`sim model --help` describes the model-based test of administration.")]
 struct Flags {
     /// First seed.
     #[arg(long, default_value_t = 1)]
@@ -97,7 +98,7 @@ impl tracing_subscriber::fmt::time::FormatTime for When {
     }
 }
 
-fn log_to_stderr(filter: &str) -> Result<(), String> {
+pub(crate) fn log_to_stderr(filter: &str) -> Result<(), String> {
     let filter = tracing_subscriber::EnvFilter::try_new(filter).map_err(|error| format!("--log: {error}"))?;
     let log = tracing_subscriber::fmt().with_timer(When).with_env_filter(filter).with_writer(std::io::stderr);
     log.with_ansi(false).try_init().map_err(|error| format!("--log: {error}"))
@@ -187,6 +188,9 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Option<Args>, String> {
 /// The command's `main`. Prints a line a run; ends with 1 if a run found something, with 2 if the command line is wrong.
 #[must_use]
 pub fn main() -> ExitCode {
+    if std::env::args().nth(1).is_some_and(|word| word == "model") {
+        return crate::model::cli::main(std::env::args().skip(2));
+    }
     let args = match parse(std::env::args().skip(1)) {
         Ok(Some(args)) => args,
         Ok(None) => return ExitCode::SUCCESS,

@@ -41,7 +41,7 @@ const DOWN_MS_MAX: u64 = 1_500;
 /// Shards of each set of the workload.
 pub const SHARDS: u16 = 8;
 /// The devices of nodes: small, so that bounds are met.
-const DEVICE: CpuDeviceConfig = CpuDeviceConfig {
+pub(crate) const DEVICE: CpuDeviceConfig = CpuDeviceConfig {
     workers: 2,
     ring_slots: 16,
     ingress_slots: 256,

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ED25519, SanType, SerialNumber,
 };
-use ringfleet_link::{Identity, PeerId, Role};
+use ringfleet_link::{Identity, PeerId, Role, Tenancy};
 use rustls_pki_types::PrivatePkcs8KeyDer;
 
 use crate::exec::{HostId, WORLD};
@@ -20,9 +21,14 @@ use crate::world::{client, coordinator, name_of, node, role_of};
 pub const CLUSTER: &str = "sim";
 /// Hosts of each kind that certificates are made for.
 const HOSTS_EACH: u16 = 8;
+/// The keys and serial numbers of users follow those of hosts.
+const FIRST_USER: u16 = 256;
 
 /// The certificates of all hosts, made once in a process.
-pub struct Authority(BTreeMap<HostId, Identity>);
+pub struct Authority {
+    hosts: BTreeMap<HostId, Identity>,
+    ca_pem: String,
+}
 
 /// The private key of a host; that of the authority for host 0.
 fn key_of(host: HostId) -> Result<KeyPair, rcgen::Error> {
@@ -64,9 +70,10 @@ impl Authority {
         let issuer = Issuer::from_ca_cert_pem(&ca_pem, key)?;
         let mut identities = BTreeMap::new();
         for host in (1..=HOSTS_EACH).flat_map(|number| [coordinator(number), node(number), client(number)]) {
-            identities.insert(host, issue(&issuer, &ca_pem, host)?);
+            let peer = (role_of(host), name_of(host));
+            identities.insert(host, issue(&issuer, &ca_pem, host, (peer.0, &peer.1), &Tenancy::default(), params())?);
         }
-        Ok(Self(identities))
+        Ok(Self { hosts: identities, ca_pem })
     }
 
     /// The identity of a host.
@@ -75,17 +82,37 @@ impl Authority {
     /// When there is no such host.
     #[must_use]
     pub fn of(&self, host: HostId) -> Identity {
-        self.0[&host].clone()
+        self.hosts[&host].clone()
+    }
+
+    /// A certificate of a tenant's user that is valid from a Unix time on. Each `number` has a key of its own.
+    ///
+    /// # Errors
+    /// When it cannot be made.
+    pub fn user(
+        &self,
+        number: u16,
+        holder: (Role, &str),
+        tenancy: &Tenancy,
+        since_ms: u64,
+    ) -> Result<Identity, Box<dyn std::error::Error>> {
+        let (issuer, mut params) = (Issuer::from_ca_cert_pem(&self.ca_pem, key_of(WORLD)?)?, params());
+        params.not_before = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(since_ms / 1000);
+        issue(&issuer, &self.ca_pem, HostId(number.saturating_add(FIRST_USER)), holder, tenancy, params)
     }
 }
 
-fn issue(issuer: &Issuer<'_, KeyPair>, ca_pem: &str, host: HostId) -> Result<Identity, Box<dyn std::error::Error>> {
-    let role = role_of(host);
-    let name = name_of(host);
-    let key = key_of(host)?;
-    let mut params = params();
+fn issue(
+    issuer: &Issuer<'_, KeyPair>,
+    ca_pem: &str,
+    host: HostId,
+    (role, name): (Role, &str),
+    tenancy: &Tenancy,
+    mut params: CertificateParams,
+) -> Result<Identity, Box<dyn std::error::Error>> {
+    let (key, uri) = (key_of(host)?, format!("{}{tenancy}", PeerId::new(CLUSTER, role, name)?));
     params.distinguished_name.push(DnType::CommonName, format!("{role} {name}"));
-    params.subject_alt_names = vec![SanType::URI(PeerId::new(CLUSTER, role, &name)?.to_string().try_into()?)];
+    params.subject_alt_names = vec![SanType::URI(uri.try_into()?)];
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];

@@ -23,9 +23,13 @@
 //! | [`checks`], [`observe`] | the contract |
 //! | [`fence_steps`], [`fence_trace`] | traces as behaviours of `specs/Fence.tla` |
 //! | [`scenario`], [`run`](mod@run), [`cli`] | runs |
+//! | [`model`] | sequences of administrative operations, against a model of what readers see |
 //! | [`full`], [`ledger`] | the long campaign, and what came of every run |
 //!
 //! Deliberately absent: a model of the code. What runs is what ships; the one thing that is replaced is the machine.
+
+// The futures of the model-based test nest deeply.
+#![recursion_limit = "256"]
 
 /// Prints a line, for as long as anyone reads them: `sim --list | head` is no failure. Any other error is one, as with `println!`.
 macro_rules! say {
@@ -50,6 +54,7 @@ pub mod identity;
 pub mod lanes;
 pub mod ledger;
 pub mod migrations;
+pub mod model;
 pub mod mutants;
 pub mod net;
 pub mod observe;

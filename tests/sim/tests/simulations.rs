@@ -5,5 +5,6 @@ mod fence;
 mod lanes;
 mod many;
 mod migrations;
+mod model;
 mod mutants;
 mod seeds;

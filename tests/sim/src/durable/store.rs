@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use ringfleet_store::{Backend, BackendFuture, Bytes, PutMode};
@@ -57,7 +58,13 @@ impl SimStore {
     /// The store as a host reaches it.
     #[must_use]
     pub fn backend(self: &Arc<Self>, host: HostId) -> Arc<dyn Backend> {
-        Arc::new(Connection { store: self.clone(), host })
+        self.backend_with_keys(host, None)
+    }
+
+    /// The same for a process with a key file, which is on the real disk.
+    #[must_use]
+    pub fn backend_with_keys(self: &Arc<Self>, host: HostId, key_file: Option<PathBuf>) -> Arc<dyn Backend> {
+        Arc::new(Connection { store: self.clone(), host, key_file })
     }
 
     /// Starts a fault for one host or for all.
@@ -76,6 +83,7 @@ impl SimStore {
 struct Connection {
     store: Arc<SimStore>,
     host: HostId,
+    key_file: Option<PathBuf>,
 }
 
 impl std::fmt::Debug for Connection {
@@ -124,6 +132,10 @@ impl Connection {
 }
 
 impl Backend for Connection {
+    fn key_file(&self) -> Option<&Path> {
+        self.key_file.as_deref()
+    }
+
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes, mode: PutMode) -> BackendFuture<'a, ()> {
         let (key, is_full) = (key.to_owned(), self.has(StoreFault::Full));
         self.request(move |objects| {

@@ -1,0 +1,122 @@
+//! The command `sim model`.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use clap::{Parser, ValueEnum};
+use ringfleet_env::{Clock, SystemClock};
+
+use super::{Check, Op, Plan, Report, Skipped, run};
+use crate::exec::lock;
+use crate::run::Depth;
+
+/// Runs random sequences of administrative operations against a model.
+#[derive(Debug, Parser)]
+#[command(name = "sim model", bin_name = "sim model", no_binary_name = true)]
+struct Flags {
+    /// First seed [default: 1, or a fresh one with --minutes].
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Number of consecutive seeds.
+    #[arg(long, default_value_t = 1)]
+    seeds: u64,
+    /// Run seeds until this many minutes have passed.
+    #[arg(long, conflicts_with = "seeds")]
+    minutes: Option<u64>,
+    /// Operations of each run.
+    #[arg(long, default_value_t = Plan::STEPS, value_parser = clap::value_parser!(u32).range(..=10_000))]
+    steps: u32,
+    /// t1 or t2 [default: t2 for every fourth seed].
+    #[arg(long, value_parser = |name: &str| Depth::by_name(name).ok_or("expected t1 or t2"))]
+    depth: Option<Depth>,
+    /// Operations and checks to switch off; see --list.
+    #[arg(long, value_name = "NAME,...", default_value = "", hide_default_value = true)]
+    skip: Skipped,
+    /// Runs to execute in parallel.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64))]
+    jobs: u8,
+    /// Print the cluster's log with virtual time and host, such as `info`.
+    #[arg(long, value_name = "FILTER")]
+    log: Option<String>,
+    /// List the operations and checks.
+    #[arg(long)]
+    list: bool,
+}
+
+fn list<T: ValueEnum>(kind: &str) {
+    for value in T::value_variants().iter().filter_map(T::to_possible_value) {
+        say!("{:<13}{kind:<11}{}", value.get_name(), value.get_help().map(ToString::to_string).unwrap_or_default());
+    }
+}
+
+/// The sum of all runs.
+#[derive(Default)]
+struct Totals {
+    runs: u64,
+    found: u64,
+    counts: BTreeMap<String, u64>,
+}
+
+impl Totals {
+    fn add(&mut self, report: Report) {
+        let Report { plan: Plan { seed, steps, depth, .. }, hash, virtual_ms, .. } = &report;
+        say!("seed {seed} {}: hash {hash:016x}, {steps} steps, {} s virtual", depth.name(), virtual_ms / 1000);
+        if let Some(failure) = report.failure() {
+            say!("  {failure}");
+            self.found += 1;
+        }
+        self.runs += 1;
+        report.counts.into_iter().for_each(|(name, count)| *self.counts.entry(name).or_default() += count);
+    }
+}
+
+fn campaign(flags: &Flags) -> Result<Totals, String> {
+    flags.log.as_deref().map(crate::cli::log_to_stderr).transpose()?;
+    let first = flags.seed.unwrap_or(if flags.minutes.is_some() { SystemClock.wall_ms() * 1_000 } else { 1 });
+    let (next, totals, began_ns) = (AtomicU64::new(0), Mutex::new(Totals::default()), SystemClock.monotonic_ns());
+    let goes_on = |at: &u64| match flags.minutes {
+        Some(minutes) => (SystemClock.monotonic_ns() - began_ns) / 60_000_000_000 < minutes,
+        None => *at < flags.seeds,
+    };
+    let work = || {
+        while let Some(at) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(goes_on) {
+            let plan = Plan::new(first.wrapping_add(at));
+            let depth = flags.depth.unwrap_or(plan.depth);
+            let report = run(&Plan { steps: flags.steps, depth, skipped: flags.skip.clone(), ..plan });
+            lock(&totals).add(report.map_err(|error| format!("preparing a temporary folder: {error}"))?);
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..flags.jobs).map(|_| scope.spawn(work)).collect();
+        let ended = |worker: std::thread::ScopedJoinHandle<'_, _>| {
+            worker.join().unwrap_or_else(|_| Err("a run has panicked".to_owned()))
+        };
+        workers.into_iter().try_for_each(ended)
+    })?;
+    Ok(std::mem::take(&mut *lock(&totals)))
+}
+
+/// Prints a line a run. Ends with 1 if a run found something, and with 2 if the command line is wrong.
+pub fn main(words: impl Iterator<Item = String>) -> ExitCode {
+    let flags = Flags::parse_from(words);
+    if flags.list {
+        list::<Op>("operation");
+        list::<Check>("check");
+        return ExitCode::SUCCESS;
+    }
+    crate::run::quiet_panics();
+    match campaign(&flags) {
+        Ok(Totals { runs, found, counts }) => {
+            say!("{}", Vec::from_iter(counts.iter().map(|(name, count)| format!("{name} {count}"))).join(", "));
+            say!("{found} of {runs} runs found something");
+            if found == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        }
+        Err(why) => {
+            eprintln!("sim: {why}");
+            ExitCode::from(2)
+        }
+    }
+}
