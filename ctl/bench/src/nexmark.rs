@@ -16,6 +16,7 @@ use ringfleet_commands::out::{self, Table, thousands};
 use ringfleet_config::error::{CtlError, CtlResult, chain};
 use ringfleet_env::Env;
 use ringfleet_local::cluster::{LocalCluster, LocalConfig};
+use ringfleet_records::CsvWriter;
 use serde::Serialize;
 
 use crate::testbed::{STEP_TIMEOUT, Testbed};
@@ -59,7 +60,10 @@ fn failed(error: impl std::error::Error) -> CtlError {
 pub async fn run(app: &App, args: &NexmarkArgs) -> CtlResult {
     let events: Vec<Event> = Generator::new(Generator::DEMO_SEED).take(args.events as usize).collect();
     if let Some(folder) = &args.save {
-        save(folder, "events.csv", |file| events.iter().try_for_each(|event| write_event(file, event)))?;
+        save(folder, "events.csv", |file| {
+            let mut csv = CsvWriter::new(file);
+            events.iter().try_for_each(|event| write_event(&mut csv, event))
+        })?;
     }
     let expected = serial::results(&events);
     let (report, rows) = Testbed::run(
@@ -124,17 +128,16 @@ fn save(folder: &Path, name: &str, write: impl FnOnce(&mut BufWriter<File>) -> i
 }
 
 /// The fields that the queries read: kind, time, id, person, price, category, expiry, name, city, state, channel and URL.
-/// Generated text never needs quoting.
-fn write_event(file: &mut impl Write, event: &Event) -> io::Result<()> {
+fn write_event(csv: &mut CsvWriter<impl Write>, event: &Event) -> io::Result<()> {
     match event {
         Event::Person(Person { id, name, city, state, time_ms, .. }) => {
-            writeln!(file, "0,{time_ms},{id},,,,,{name},{city},{state},,")
+            csv.row(&[&0, time_ms, id, &"", &"", &"", &"", name, city, state, &"", &""])
         }
         Event::Auction(Auction { id, seller, category, time_ms, expires_ms, .. }) => {
-            writeln!(file, "1,{time_ms},{id},{seller},,{category},{expires_ms},,,,,")
+            csv.row(&[&1, time_ms, id, seller, &"", category, expires_ms, &"", &"", &"", &"", &""])
         }
         Event::Bid(Bid { auction, bidder, price, channel, url, time_ms }) => {
-            writeln!(file, "2,{time_ms},{auction},{bidder},{price},,,,,,{channel},{url}")
+            csv.row(&[&2, time_ms, auction, bidder, price, &"", &"", &"", &"", &"", channel, url])
         }
     }
 }

@@ -1,13 +1,14 @@
 //! How the keys of an actor type are written.
 
 /// What text means as a key, unless the user asks for one form.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Syntax {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Syntax {
     /// A number is the key, and other text is hashed.
+    #[default]
     Plain,
-    /// All text is hashed, digits too.
+    /// All text is hashed, digits too. Only `0x` with 16 lower-case hexadecimal digits is the key itself.
     Name,
-    /// A [`code`] is packed into the key. Other text is as in `Plain`.
+    /// A code of up to four capitals or digits is packed into the key. Other text is as in `Plain`.
     Code,
 }
 
@@ -16,8 +17,19 @@ const RELEASED: [(&str, Syntax); 3] =
     [("flights.aircraft", Syntax::Name), ("flights.airport", Syntax::Code), ("flights.carrier", Syntax::Code)];
 
 impl Syntax {
-    pub(crate) fn of_type(actor_type: &str) -> Self {
+    /// Of the actor type with this name.
+    #[must_use]
+    pub fn of_type(actor_type: &str) -> Self {
         RELEASED.iter().find(|(name, _)| *name == actor_type).map_or(Self::Plain, |(_, syntax)| *syntax)
+    }
+
+    /// Whether the decimal digits of this key name another one.
+    pub(crate) fn is_name(self, key: u64) -> bool {
+        match self {
+            Self::Plain => false,
+            Self::Name => true,
+            Self::Code => key < 10_000,
+        }
     }
 }
 

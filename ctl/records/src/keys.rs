@@ -229,7 +229,11 @@ impl Keys {
         let exact = match syntax {
             Syntax::Plain => decimal(text),
             Syntax::Code => key_syntax::code(text).or_else(|| decimal(text)),
-            Syntax::Name => None,
+            Syntax::Name => match decimal(text) {
+                // Earlier releases exported the hashes of names as decimals.
+                Some(key) if file.is_some() && key > u64::from(u32::MAX) => return Err(self.ambiguous(text, key)),
+                _ => KeyType::Text.read(text).ok().filter(|read| read.is_hash).map(|read| read.key),
+            },
         };
         match exact {
             Some(key) => Ok(key),

@@ -23,6 +23,8 @@ pub struct Layout {
     bytes: usize,
     /// Where the last field ends. Reports come from other processes, so this may exceed `bytes`.
     extent: usize,
+    /// The key's column in an export that may be loaded into this message.
+    state_key_column: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -95,7 +97,7 @@ impl Layout {
     }
 
     pub(crate) fn new(fields: Vec<Field>, bytes: usize) -> Self {
-        Self { extent: fields.iter().map(|field| field.end).max().unwrap_or(0), fields, bytes }
+        Self { extent: fields.iter().map(|field| field.end).max().unwrap_or(0), fields, bytes, state_key_column: None }
     }
 
     /// The same layout, with enums decoded as their numbers instead of their names.
@@ -115,6 +117,18 @@ impl Layout {
     #[must_use]
     pub fn key_column(&self) -> String {
         self.unused_name("key".to_owned())
+    }
+
+    /// The same layout, for files that may be exports of this state. Their column `key` may be one of its fields.
+    #[must_use]
+    pub fn loading(self, state: &Self) -> Self {
+        Self { state_key_column: Some(state.key_column()), ..self }
+    }
+
+    /// The column that has the keys when a file is loaded into this message.
+    #[must_use]
+    pub fn loaded_key_column(&self) -> String {
+        self.unused_name(self.state_key_column.clone().unwrap_or_else(|| "key".to_owned()))
     }
 
     /// `name`, with underscores in front until no field has it.

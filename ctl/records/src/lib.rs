@@ -12,6 +12,7 @@
 //! | [`Loader`] | Both, over several files and folders |
 //! | [`batch`] | A JSON array of messages to keys and payloads |
 //! | [`write`](mod@write) | Keys and states to files |
+//! | [`CsvWriter`] | Any other rows to CSV |
 //! | `arrow` | The same for Arrow record batches (feature `arrow`) |
 //!
 //! A value that does not fit its field is an error. It is never truncated, wrapped or guessed.
@@ -20,6 +21,7 @@
 pub mod arrow;
 pub mod batch;
 mod cell;
+mod csv_writer;
 mod decode;
 mod encode;
 mod error;
@@ -42,9 +44,11 @@ mod tests;
 mod time;
 pub mod write;
 
+pub use csv_writer::CsvWriter;
 pub use error::{Error, ErrorKind, MessageError, escape_controls, excerpt};
 pub use formulas::needs_guard;
 pub use key::Key;
+pub use key_syntax::Syntax as KeySyntax;
 pub use keys::{KeyError, KeyForm, Keys};
 pub use layout::Layout;
 pub use load::Loader;

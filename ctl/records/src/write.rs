@@ -10,10 +10,11 @@ use std::path::Path;
 use flate2::write::GzEncoder;
 use ringfleet_proto::control::TextKey;
 
+use crate::csv_writer::push_text;
 use crate::decode::View;
 use crate::error::{Error, ErrorKind, excerpt};
 use crate::layout::{Kind, Layout};
-use crate::{Format, formulas};
+use crate::{Format, KeySyntax};
 
 /// Text is written in pieces of about this size.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -29,6 +30,8 @@ pub struct Options {
     pub compression: Compression,
     /// The keys are texts. A row without one gets the spelling of its hash.
     pub text_keys: bool,
+    /// How the actor type reads keys. CSV has no types, so a number that it would take for a name is written in hexadecimal.
+    pub key_syntax: KeySyntax,
 }
 
 /// The compression of a whole file.
@@ -112,7 +115,7 @@ impl Writer {
         output: Box<dyn Write + Send>,
         options: Options,
     ) -> Result<Self, Error> {
-        let Options { verbatim, tabs, compression, text_keys } = options;
+        let Options { verbatim, tabs, compression, text_keys, key_syntax } = options;
         let output = match compression {
             Compression::None => Output::Plain(output),
             Compression::Gzip => Output::Gzip(Box::new(GzEncoder::new(output, flate2::Compression::fast()))),
@@ -138,6 +141,7 @@ impl Writer {
             delimiter: if is_csv && tabs { b'\t' } else { b',' },
             verbatim,
             text_keys,
+            key_syntax,
             buffer: Vec::new(),
         };
         if is_csv {
@@ -188,6 +192,7 @@ struct Text {
     delimiter: u8,
     verbatim: bool,
     text_keys: bool,
+    key_syntax: KeySyntax,
     buffer: Vec<u8>,
 }
 
@@ -196,7 +201,7 @@ impl Text {
         self.buffer.extend_from_slice(self.key_column.as_bytes());
         for field in &self.layout.fields {
             self.buffer.push(self.delimiter);
-            csv_text(&field.name, self.verbatim, &mut self.buffer);
+            push_text(&field.name, self.verbatim, &mut self.buffer);
         }
         self.buffer.push(b'\n');
     }
@@ -209,8 +214,9 @@ impl Text {
             write!(out, "{{\"{}\":", self.key_column)?;
         }
         match self.text_keys.then(|| name.map_or_else(|| TextKey::unnamed(key).text, Cow::Borrowed)) {
+            None if self.is_csv && self.key_syntax.is_name(key) => write!(out, "{key:#018x}")?,
             None => serde_json::to_writer(&mut *out, &key).map_err(unwritable)?,
-            Some(text) if self.is_csv => csv_text(&text, self.verbatim, out),
+            Some(text) if self.is_csv => push_text(&text, self.verbatim, out),
             Some(text) => serde_json::to_writer(&mut *out, &*text).map_err(unwritable)?,
         }
         if !self.is_csv {
@@ -224,7 +230,7 @@ impl Text {
                 out.push(b':');
                 serde_json::to_writer(&mut *out, &value).map_err(unwritable)?;
             } else if matches!(value, View::Text(_) | View::List(_) | View::Struct(..)) {
-                csv_text(&value.to_plain(), self.verbatim || !matches!(field.kind, Kind::Text { .. }), out);
+                push_text(&value.to_plain(), self.verbatim || !matches!(field.kind, Kind::Text { .. }), out);
             } else {
                 serde_json::to_writer(&mut *out, &value).map_err(unwritable)?;
             }
@@ -237,18 +243,6 @@ impl Text {
         self.output.write_all(&self.buffer)?;
         self.buffer.clear();
         Ok(())
-    }
-}
-
-/// Quotes more than the csv crate would: spaces at the ends, which a reader takes for padding, and the delimiters of other
-/// locales, at which a spreadsheet would start a new cell.
-fn csv_text(text: &str, verbatim: bool, out: &mut Vec<u8>) {
-    let guard = if !verbatim && formulas::needs_guard(text) { "'" } else { "" };
-    if text.contains([',', ';', '\t', '"', '\r', '\n']) || text.trim().len() != text.len() {
-        out.extend_from_slice(format!("\"{guard}{}\"", text.replace('"', "\"\"")).as_bytes());
-    } else {
-        out.extend_from_slice(guard.as_bytes());
-        out.extend_from_slice(text.as_bytes());
     }
 }
 

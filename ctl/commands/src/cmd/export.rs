@@ -10,7 +10,7 @@ use clap::Args;
 use ringfleet_abi::SetId;
 use ringfleet_client::{Export, Session, StreamError};
 use ringfleet_records::write::{self, Options, Writer};
-use ringfleet_records::{Format, Layout};
+use ringfleet_records::{Format, KeySyntax, Layout};
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
@@ -69,8 +69,9 @@ async fn export(app: &App, args: &ExportArgs) -> CtlResult {
     let stream = stream.map_err(|error| CtlError::new(Exit::Refused, chain(&error)))?;
     let stream = States { stream, session, texts_of: text_keys.then(|| set.set_id()), timeout: app.global.deadline };
     let start = |output: Box<dyn Write + Send>| {
-        Writer::new(format, &Layout::of_state(&ty), output, Options { verbatim: args.verbatim, text_keys, ..options })
-            .map_err(unwritable)
+        let options =
+            Options { verbatim: args.verbatim, text_keys, key_syntax: KeySyntax::of_type(&ty.name), ..options };
+        Writer::new(format, &Layout::of_state(&ty), output, options).map_err(unwritable)
     };
     let mut exported = Exported { set: args.set.clone(), ..Exported::default() };
     let incomplete = |error: CtlError, rows| {

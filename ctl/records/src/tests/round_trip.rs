@@ -113,3 +113,53 @@ fn every_entrance_gives_the_same_bytes_and_every_export_gives_them_back() {
         check(name, load(&written_with(crate::write::plan(Path::new(name), None).unwrap(), &record, &rows), false));
     }
 }
+
+#[test]
+fn an_export_names_the_same_actors_whatever_the_syntax_of_their_keys() {
+    let record = layout(&[("n", Kind::Number(Scalar::U8))]);
+    let (mut random, mut rows) = (SmallRng::seed_from_u64(2), Rows::new());
+    let drawn = (0..ROWS).map(|_| random.random::<u64>() >> random.random_range(0..64_u32));
+    drawn.chain([0, 65, 9_999, 10_000, u64::MAX]).for_each(|key| rows.push(key, &[1]));
+    for ty in ringfleet_actors::types() {
+        let encoder = Encoder::new(&record, "key", &Keys::new(KeyForm::Auto, ty.name)).unwrap();
+        let load = |file: Vec<u8>| encode_all(&encoder, &file, &Options::default()).map(|rows| pairs(&rows));
+        let options = crate::write::Options { key_syntax: crate::KeySyntax::of_type(ty.name), ..Default::default() };
+        for format in formats() {
+            assert_eq!(load(written_with((format, options), &record, &rows)).unwrap(), pairs(&rows), "{}", ty.name);
+        }
+        if ty.name == "flights.aircraft" {
+            let released = load(written(Format::Csv, &record, &rows)).unwrap_err().to_string();
+            assert!(released.ends_with("(pass --key-form u64 or --key-form text)"), "{released}");
+        }
+    }
+}
+
+#[test]
+fn an_export_gives_back_every_text_key_or_is_refused() {
+    let record = layout(&[("n", Kind::Number(Scalar::U8))]);
+    let keys = keys().typed(ringfleet_proto::control::KeyType::Text);
+    let encoder = Encoder::new(&record, "key", &keys).unwrap();
+    for text in ["\u{feff}a", " a", "007", "1e3", "=1", "'=1", "'", "\"", "a\nb", "#a", "```", "key", "NA", " "] {
+        for format in formats() {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let options = crate::write::Options { text_keys: true, ..Default::default() };
+            let mut writer = Writer::new(format, &record, Box::new(file.reopen().unwrap()), options).unwrap();
+            writer.push_named(1, Some(text), &[1]).unwrap();
+            writer.finish().unwrap();
+            let loaded = encode_all(&encoder, &std::fs::read(file.path()).unwrap(), &Options::default());
+            let texts = loaded.ok().map(|rows| rows.texts().collect::<String>());
+            assert_eq!(texts.as_deref(), Some(text).filter(|text| !["NA", " "].contains(text)), "{format:?}");
+        }
+    }
+}
+
+#[test]
+fn a_field_of_the_state_that_is_called_key_does_not_name_the_actors() {
+    let state = layout(&[("key", Kind::Number(Scalar::U8)), ("n", Kind::Number(Scalar::U8))]);
+    let message = layout(&[("n", Kind::Number(Scalar::U8))]).loading(&state);
+    let (encoder, mut rows) = (Encoder::new(&message, &message.loaded_key_column(), &keys()).unwrap(), Rows::new());
+    rows.push(7, &[1, 2]);
+    for file in formats().map(|format| written(format, &state, &rows)).chain([b"key,n\n7,2\n".to_vec()]) {
+        assert_eq!(pairs(&encode_all(&encoder, &file, &Options::default()).unwrap()), [(7, vec![2])]);
+    }
+}

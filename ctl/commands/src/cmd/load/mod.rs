@@ -105,7 +105,7 @@ async fn load(app: &App, args: &LoadArgs) -> CtlResult {
         return dry_run(args, &ty, &keys).await;
     }
     let message = actor_types::handled(&ty, &args.message)?;
-    let layout = Layout::of_message(&ty, message);
+    let layout = Layout::of_message(&ty, message).loading(&Layout::of_state(&ty));
     let source = Source::new(args, &keys, &layout)?;
     let (env, kind, timeout) = (&app.env, message.kind, app.global.deadline);
     let mut meter = Meter::start(env);
@@ -139,7 +139,7 @@ fn linked_type(app: &App, name: &str) -> CtlResult<TypeReport> {
 }
 
 async fn dry_run(args: &LoadArgs, ty: &TypeReport, keys: &Keys) -> CtlResult {
-    let layout = Layout::of_message(ty, actor_types::handled(ty, &args.message)?);
+    let layout = Layout::of_message(ty, actor_types::handled(ty, &args.message)?).loading(&Layout::of_state(ty));
     let batches = Source::new(args, keys, &layout)?.start()?;
     let stdout = Stdout::default();
     match print_rows(batches, &layout, keys.has_texts(), stdout.clone()).await {

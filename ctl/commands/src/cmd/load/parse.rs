@@ -47,7 +47,7 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn new(args: &LoadArgs, keys: &Keys, layout: &Layout) -> CtlResult<Self> {
-        let key = args.key.clone().unwrap_or_else(|| layout.key_column());
+        let key = args.key.clone().unwrap_or_else(|| layout.loaded_key_column());
         let encoder = Encoder::new(layout, &key, keys);
         let mut encoder = encoder.map_err(|error| CtlError::failed("reading the message's fields", error))?;
         for (field, column) in &args.column {
