@@ -13,6 +13,7 @@
 //!    handlers. The actors of `flights`, `graph`, `txmon` and `nexmark` are in `kernels/actors` instead, because
 //!    `ringfleet::actors` exports them. The other actors are in `kernels/apps`, which is optimised in tests.
 //! 2. Implement `driver::Application`. `run` streams the input, and `judge` compares the results with the reference.
+//!    Its reader says how it took the file, through `driver::reading`, and its CSV files go through `Folder::write_csv`.
 //! 3. Add its actor types to [`types`], which the stock program links.
 //! 4. Give it a name and flags in `demo/choice.rs`. For `bench app`, add it to [`bench::BenchApp`].
 //! 5. Add a run with exact results to `ctl/tests/demo.rs`, and a section to `docs/develop/applications.md`.

@@ -4,8 +4,7 @@
 //! formula gets one more, so that the two steps are exact inverses.
 
 /// Whether `text` needs an apostrophe in front.
-#[must_use]
-pub fn needs_guard(text: &str) -> bool {
+pub(crate) fn needs_guard(text: &str) -> bool {
     let text = text.trim_start_matches('\'');
     text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
 }

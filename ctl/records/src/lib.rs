@@ -17,6 +17,7 @@
 //!
 //! A value that does not fit its field is an error. It is never truncated, wrapped or guessed.
 
+mod amount;
 #[cfg(feature = "arrow")]
 pub mod arrow;
 pub mod batch;
@@ -44,9 +45,9 @@ mod tests;
 mod time;
 pub mod write;
 
+pub use amount::{Amount, decimal_mark_of};
 pub use csv_writer::CsvWriter;
 pub use error::{Error, ErrorKind, MessageError, escape_controls, excerpt};
-pub use formulas::needs_guard;
 pub use key::Key;
 pub use key_syntax::Syntax as KeySyntax;
 pub use keys::{KeyError, KeyForm, Keys};

@@ -33,6 +33,15 @@ fn is_misspelling(name: &str, wanted: &str) -> bool {
     is_one_edit && wanted.len() >= MISSPELT_LETTERS_MIN && !a.iter().chain(b).all(char::is_ascii_digit)
 }
 
+/// Whether `name` may be meant as `wanted`: misspelt, abbreviated, or with a word before or after it.
+#[must_use]
+pub fn resembles(name: &str, wanted: &str) -> bool {
+    let (long, short): (String, String) = (letters(name).collect(), letters(wanted).collect());
+    is_misspelling(name, wanted)
+        || short.len() >= MISSPELT_LETTERS_MIN && (long.starts_with(&short) || long.ends_with(&short))
+        || long.len() >= 3 && !wanted.contains([' ', ':', '/']) && short.starts_with(&long)
+}
+
 /// Refuses to replace `column` by its default if a name that nothing else uses is nearly its own.
 pub(crate) fn check_spelling(names: &[impl AsRef<str>], column: &Column, wanted: &[Column]) -> Result<(), Error> {
     let is_used = |name: &str| wanted.iter().any(|it| alike(name, &it.name));
@@ -60,7 +69,7 @@ pub(crate) fn absent<T>(
     absent.map(move |(column, _)| defaulted(column, names))
 }
 
-/// The positions of the names that match `column`: the exact ones if there are any.
+/// The positions of the names that match `column`: the exact ones if there are any, and an alias only if nothing else does.
 pub(crate) fn matches(names: &[impl AsRef<str>], column: &Column, wanted: &[Column]) -> Vec<usize> {
     if !column.is_read() {
         return Vec::new();
@@ -74,7 +83,8 @@ pub(crate) fn matches(names: &[impl AsRef<str>], column: &Column, wanted: &[Colu
     }
     // `ab` does not also stand for `a_b` if both are wanted.
     let is_taken = |name: &str| !name.eq_ignore_ascii_case(&column.name) && wanted.iter().any(|it| it.name == name);
-    positions(&|name| alike(name, &column.name) && !is_taken(name))
+    let found = |spelling| positions(&|name| alike(name, spelling) && !is_taken(name));
+    column.spellings().find_map(|spelling| Some(found(spelling)).filter(|found| !found.is_empty())).unwrap_or_default()
 }
 
 /// For each wanted column, its position among `names`.

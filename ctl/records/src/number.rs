@@ -99,17 +99,6 @@ pub(crate) fn whole(text: &str) -> Option<(bool, u128)> {
     Some((text.starts_with('-'), magnitude))
 }
 
-/// An amount in units of its last decimal. It may have an accountant's minus, as `(5)` and `5-` do, but no exponent, which is a sign of rounding.
-pub(crate) fn scaled(text: &str, punctuation: Punctuation, decimals: u8) -> Result<Option<i64>, Ambiguous> {
-    let text = text.trim();
-    let negated = text.strip_prefix('(').and_then(|text| text.strip_suffix(')')).or_else(|| text.strip_suffix('-'));
-    let plain = plain(negated.unwrap_or(text), punctuation)?;
-    let exact = whole(&format!("{plain}e{decimals}")).filter(|(is_negative, _)| !is_negative || negated.is_none());
-    Ok(exact.and_then(|(is_negative, magnitude)| {
-        i64::try_from(magnitude).ok().map(|value| if is_negative || negated.is_some() { -value } else { value })
-    }))
-}
-
 /// A float that is whole, and small enough that no other integer rounds to it.
 pub(crate) fn whole_float(value: f64) -> Option<i128> {
     (value.fract() == 0.0 && value.abs() < (1_u64 << 53) as f64).then_some(value as i128)

@@ -138,7 +138,7 @@ impl Encoder {
     /// For the rows of a shared table, which have no key.
     pub fn without_key(layout: &Layout) -> Result<Self, Error> {
         layout.check(layout.bytes())?;
-        let key = Column { name: String::new(), need: Need::Unread };
+        let key = Column::unread();
         Ok(Self {
             layout: layout.clone(),
             keys: None,

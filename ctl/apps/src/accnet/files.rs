@@ -10,7 +10,7 @@ use ringfleet_config::error::CtlResult;
 use super::ledger::Ledger;
 use super::report::{detail, money, test_name};
 use super::results::Results;
-use crate::driver::output::{DOT_STYLE, Folder, Written, csv_cell, date, dot_text};
+use crate::driver::output::{Csv, DOT_STYLE, Folder, Written, date, dot_text};
 
 /// The pairs with the largest amounts, which are drawn.
 const DRAWN_MAX: usize = 30;
@@ -20,43 +20,57 @@ fn amount(cents: i64) -> String {
     money(cents).replace(',', "")
 }
 
+pub(super) fn postings(ledger: &Ledger, csv: &mut Csv<'_>) -> Written {
+    csv.header("entry date account amount")?;
+    for entry in &ledger.entries {
+        for it in &entry.postings {
+            csv.row(&[&entry.name, &date(entry.day), &ledger.accounts[it.account as usize], &amount(it.cents)])?;
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn save(ledger: &Ledger, results: &Results, folder: &Folder) -> CtlResult {
-    let name = |account: u32| csv_cell(&ledger.accounts[account as usize]);
-    folder.write("accounts.csv", |file| {
-        let digits = String::from_iter((1..10).map(|digit| format!(",digit_{digit}")));
-        writeln!(file, "account,postings,debits,credits,balance,chi_square,deviation{digits}")?;
+    let name = |account: u32| &ledger.accounts[account as usize];
+    folder.write_csv("accounts.csv", |csv| {
+        let digits = String::from_iter((1..10).map(|digit| format!(" digit_{digit}")));
+        csv.header(&format!("account postings debits credits balance chi_square deviation{digits}"))?;
         for (account, it) in (0..).zip(&results.accounts) {
-            let sums = [it.debits, it.credits, it.debits - it.credits].map(amount).join(",");
-            let digits = String::from_iter(it.digits[1..].iter().map(|count| format!(",{count}")));
-            writeln!(file, "{},{},{sums},{},{}{digits}", name(account), it.postings, it.chi_square, it.deviation)?;
+            csv.cells([name(account)]).cells([it.postings]);
+            csv.cells([it.debits, it.credits, it.debits - it.credits].map(amount));
+            csv.cells([it.chi_square, it.deviation]).cells(&it.digits[1..]).end()?;
         }
         Ok(())
     })?;
-    folder.write("network.csv", |file| {
-        writeln!(file, "credited,debited,flows,amount")?;
+    folder.write_csv("network.csv", |csv| {
+        csv.header("credited debited flows amount")?;
         for (&(from, to), moved) in &results.network {
-            writeln!(file, "{},{},{},{}", name(from), name(to), moved.flows, amount(moved.cents))?;
+            csv.row(&[name(from), name(to), &moved.flows, &amount(moved.cents)])?;
         }
         Ok(())
     })?;
-    folder.write("findings.csv", |file| {
-        writeln!(file, "finding,test,amount,entries,detail")?;
+    folder.write_csv("findings.csv", |csv| {
+        csv.header("finding test amount entries detail")?;
         for (number, it) in (1..).zip(&results.findings) {
-            let detail = csv_cell(&detail(it, ledger, results));
-            writeln!(file, "{number},{},{},{},{detail}", test_name(it.test), amount(it.cents), it.entries.len())?;
+            csv.row(&[
+                &number,
+                &test_name(it.test),
+                &amount(it.cents),
+                &it.entries.len(),
+                &detail(it, ledger, results),
+            ])?;
         }
         Ok(())
     })?;
-    folder.write("evidence.csv", |file| {
-        writeln!(file, "finding,test,entry,date,line,account,amount")?;
+    folder.write_csv("evidence.csv", |csv| {
+        csv.header("finding test entry date line account amount")?;
         for (number, finding) in (1..).zip(&results.findings) {
             for entry in finding.entries.iter().map(|entry| &ledger.entries[*entry as usize]) {
-                let head =
-                    format!("{number},{},{},{}", test_name(finding.test), csv_cell(&entry.name), date(entry.day));
+                let (test, date) = (test_name(finding.test), date(entry.day));
                 // An entry with many postings may be in as many findings.
                 let is_concerned = |account: u32| finding.accounts.is_empty() || finding.accounts.contains(&account);
-                for posting in entry.postings.iter().filter(|posting| is_concerned(posting.account)) {
-                    writeln!(file, "{head},{},{},{}", posting.line, name(posting.account), amount(posting.cents))?;
+                for it in entry.postings.iter().filter(|posting| is_concerned(posting.account)) {
+                    csv.row(&[&number, &test, &entry.name, &date, &it.line, name(it.account), &amount(it.cents)])?;
                 }
             }
         }

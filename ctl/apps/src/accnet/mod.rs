@@ -1,5 +1,6 @@
 //! The `accnet` application: the network of a ledger's accounts, and an auditor's tests on it.
 
+mod amounts;
 mod client;
 mod files;
 mod generate;
@@ -20,18 +21,19 @@ use ringfleet_commands::out::{self, thousands};
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_records::read::Options;
 
+use self::amounts::Negative;
 use self::ledger::Ledger;
 use crate::driver::checks::Checks;
 use crate::driver::dialect::Dialect;
 use crate::driver::feed::hashed_sets;
 use crate::driver::input::decimal_mark;
-use crate::driver::output::Folder;
+use crate::driver::output::{Csv, Folder, Written};
 use crate::driver::{Application, Stage};
 
 /// The flags of `demo --app accnet`.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct AccnetArgs {
-    /// accnet: Likewise `entry`, `date`, `account`, `amount`, `cents`, `debit`, `credit` or `currency`.
+    /// accnet: Likewise `entry`, `date`, `account`, `amount`, `cents`, `debit`, `credit`, `side` or `currency`.
     #[arg(long, value_name = "FIELD=COLUMN")]
     column: Vec<String>,
     /// accnet: That of dates, such as `%d.%m.%Y`.
@@ -43,6 +45,9 @@ pub(crate) struct AccnetArgs {
     /// accnet: Decimal mark of the amounts.
     #[arg(long, value_name = "MARK", value_parser = decimal_mark)]
     decimal_mark: Option<char>,
+    /// accnet: The side whose amounts have a minus although a column names it [default: as the entries balance].
+    #[arg(long, value_name = "SIDE", value_enum)]
+    negative: Option<Negative>,
     /// accnet: Seed of the built-in ledger [default: 1].
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
@@ -66,7 +71,7 @@ impl Accnet {
         let dialect = Dialect { columns: args.column.clone(), time_format: args.time_format.clone(), options };
         let ledger = match (input, args.seed) {
             (Some(_), Some(_)) => return Err(CtlError::usage("reading the command line", "--input excludes --seed")),
-            (Some(path), None) => read::ledger(path, &dialect)?,
+            (Some(path), None) => read::ledger(path, &dialect, args.negative)?,
             (None, seed) => generate::ledger(seed.unwrap_or(1), generate::SALES_PER_DAY),
         };
         let out = args.out.as_deref().map(Folder::create).transpose()?;
@@ -86,6 +91,10 @@ impl Application for Accnet {
 
     fn units(&self) -> u64 {
         self.ledger.entries.len() as u64
+    }
+
+    fn write_input(&mut self, csv: &mut Csv<'_>) -> Written {
+        files::postings(&self.ledger, csv)
     }
 
     async fn run(self, stage: &Stage<'_>) -> CtlResult<Self> {

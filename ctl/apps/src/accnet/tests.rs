@@ -5,17 +5,19 @@ use ringfleet_app_actors::accnet::finding::{EVIDENCE, Test};
 use ringfleet_app_actors::accnet::trail::{DayPassed, Pair, Trail};
 use ringfleet_records::read::Options;
 
+use super::amounts::Negative;
 use super::ledger::{Entry, Ledger, Posting};
 use super::results::Results;
 use super::{generate, read, serial};
 use crate::driver::dialect::Dialect;
 use crate::driver::dice::Dice;
 use crate::driver::input::with_file;
+use crate::driver::reading::assert_said;
 
 const CLEAN: &str = "entry,date,account,cents\n1,2026-03-02,Rent,123429\n1,2026-03-02,Bank,-123429\n";
 
 fn read(text: &str, dialect: &Dialect) -> Result<Ledger, String> {
-    with_file(text, |path| read::ledger(path, dialect))
+    with_file(text, |path| read::ledger(path, dialect, None))
 }
 
 /// Runs the actors, and checks them against the reference.
@@ -132,7 +134,11 @@ fn saved_ledgers_give_the_same_cents() {
         options: Options { decimal_mark, ..Options::default() },
     };
     assert_eq!(read(german, &dialect(Some(','))), clean);
-    assert!(read(german, &dialect(None)).is_err_and(|error| error.ends_with("pass --decimal-mark")));
+    assert_eq!(read(german, &dialect(None)), clean);
+    assert_said(&["decimal mark `,`, as in `1.234,29`", "entry=`Beleg`", "'%d.%m.%Y', by --time-format"], 0);
+    assert!(
+        read(&german.replace(",29", ""), &dialect(None)).is_err_and(|error| error.ends_with("pass --decimal-mark"))
+    );
     let renamed = Dialect { columns: vec!["amount=cents".to_owned()], ..Dialect::default() };
     assert_eq!(read(&CLEAN.replace("29", ".29"), &renamed), clean);
 }
@@ -148,11 +154,92 @@ fn a_wrong_posting_is_named_with_its_line() {
         ("1,2026-03-02,Tax,-1,USD", "line 3: `USD` is a second currency, after `EUR`"),
         ("1,02/03/2026,Tax,-1,", "line 3, column `date`: `02/03/2026` is not a date or time"),
         (",2026-03-02,Tax,-1,", "line 3: `entry` is missing"),
-        ("Total,,,1,", "line 3: `account` is missing"),
+        ("1,2026-03-02,,-1,", "line 3: `account` is missing"),
+        ("1,2026-03-02,Tax,-$1,\n1,2026-03-02,Tax,€1,", "line 4: `€` is a second currency, after `$`"),
         ("1,2026-03-02,Tax,1,", "no posting is a credit"),
     ] {
         let text = format!("entry,date,account,amount,currency\n1,2026-03-02,Rent,1,EUR\n{row}\n");
         let error = read(&text, &Dialect::default()).expect_err(row);
         assert!(error.starts_with(cause), "{error}");
     }
+}
+
+fn naming(columns: &[&str]) -> Dialect {
+    Dialect { columns: columns.iter().map(ToString::to_string).collect(), ..Dialect::default() }
+}
+
+fn cents(ledger: Result<Ledger, String>) -> Result<Vec<i64>, String> {
+    Ok(ledger?.entries.iter().flat_map(|entry| &entry.postings).map(|posting| posting.cents).collect())
+}
+
+/// Rent of 1,250.00, of which 50.00 is reversed, with these columns and cells for the amounts.
+fn rent(columns: &str, cells: [&str; 4]) -> String {
+    let rows = ["1,2026-03-02,Rent", "1,2026-03-02,Bank", "2,2026-03-03,Rent", "2,2026-03-03,Bank"].iter().zip(cells);
+    format!("entry,date,account,{columns}\n") + &String::from_iter(rows.map(|(row, cells)| format!("{row},{cells}\n")))
+}
+
+#[test]
+fn every_way_to_write_a_side_gives_the_same_postings_and_is_named() {
+    let right = Ok(vec![125_000, -125_000, -5000, 5000]);
+    for (columns, cells, said) in [
+        ("debit,credit", ["1250, - ", " - ,1250", "-50,", ",-50"], "a negative value is a reversal"),
+        ("debit,credit", ["1250,", ",-1250", "-50,", ",50"], "credits are written negative"),
+        ("debit,credit", ["-1250,", ",1250", ",50", "-50,"], "debits are written negative"),
+        ("amount,D/C", ["1250,D", "1250,C", "-50,D", "-50,C"], "side=`D/C`"),
+        ("amount,S/H", ["1250,S", "-1250,H", "-50,H", "50,S"], "credits are written negative"),
+        ("amount", ["1250 DR", "1250 CR", "50 CR", "50 DR"], "from the mark of each amount"),
+        ("debit,credit,amount", ["1250,,1250", ",1250,1250", ",50,50", "50,,50"], "from `debit` and `credit`"),
+        ("amount", ["\"$1,250\"", "\"($1,250.00)\"", "-$50", "$50"], "two decimals, of `$`"),
+        ("amount", ["1250.0000000000002", "-1250", "-50", "50"], "1 value had a float's error"),
+    ] {
+        assert_eq!(cents(read(&rent(columns, cells), &Dialect::default())), right, "{cells:?}");
+        assert_said(&[said, "2026-03-02 to 2026-03-03"], 0);
+    }
+    let named = rent("Soll,Haben,Amount", ["1250,,1400", ",1250,-1400", ",50,1", "50,,-1"]);
+    assert_eq!(cents(read(&named, &naming(&["debit=Soll", "credit=Haben"]))), right);
+    assert_said(&["unused     `Amount`"], 0);
+    assert_eq!(cents(read(&named, &naming(&["amount=Amount"]))), Ok(vec![140_000, -140_000, 100, -100]));
+    assert!(
+        read(&named, &Dialect::default()).is_err_and(|it| it.starts_with("line 2: `Amount` and `Soll` have different"))
+    );
+
+    let mixed = rent("debit,credit", ["1250,", ",-1250", ",50", "50,"]);
+    assert!(read(&mixed, &Dialect::default()).is_err_and(|it| it.ends_with("pass --negative none, credits or debits")));
+    let forced = with_file(mixed, |path| read::ledger(path, &Dialect::default(), Some(Negative::Credits)));
+    assert_eq!(cents(forced), Ok(vec![125_000, -125_000, 5000, 5000]));
+    let unknown = rent("amount,Kind", ["1250,D", "1250,C", "-50,D", "-50,C"]);
+    assert!(read(&unknown, &Dialect::default()).is_ok());
+    assert_said(&["2 of 2 entries do not balance", "unused     `Kind`"], 1);
+}
+
+#[test]
+fn totals_headings_and_virtual_postings_are_skipped_and_counted() {
+    let report = "Acme\n\nDate,Num,Account,Debit,Credit\n03/02/2026,101,Rent,\"1,250.00\",\n,,Total Gas,,\"1,250.00\"\n\
+                  ,,,\"$1,250.00\",\"$1,250.00\"\n03/13/2026,,,,\n,,Bank,50.00,\n,,rent,,50.00\nTOTAL,,,$1300,$1300\n";
+    assert_eq!(cents(read(report, &naming(&["entry=Num"]))), Ok(vec![125_000, -125_000, 5000, -5000]));
+    let skipped = "2 lines above the header; 2 rows of totals, from line 6; 1 row with neither";
+    assert_said(&[skipped, "'%m/%d/%Y', the only", "`Rent` and `rent` are read as different accounts"], 1);
+    let error = read(&report.replace("03/13", "03/03"), &naming(&["entry=Num"])).expect_err("two readings");
+    assert!(error.starts_with("line 4: `03/02/2026` may be '%m/%d/%Y' or '%d/%m/%Y'"), "{error}");
+
+    let budget = format!("{CLEAN}1,2026-03-02,(Budget),200\n");
+    assert_eq!(read(&budget, &Dialect::default()), read(CLEAN, &Dialect::default()));
+    assert_eq!(cents(read(&budget.replace("entry", "txnidx"), &Dialect::default())), Ok(vec![123_429, -123_429]));
+    assert_said(&["1 virtual posting to accounts in round brackets, from line 4"], 0);
+    assert_eq!(cents(read(&CLEAN.replace("Bank", "(none)"), &Dialect::default())), Ok(vec![123_429, -123_429]));
+}
+
+#[test]
+fn fuzz_ledgers() {
+    let seed = rent("debit,credit,amount", ["$1250.00,,1250", "-,1250,(1250)", ",50,50 CR", "50,,50"]);
+    ringfleet_seed::fuzz!(inputs: 200, max_len: 8, |plan| {
+        let mut bytes = seed.as_bytes().to_vec();
+        for &[at, byte] in plan.as_chunks().0 {
+            bytes.insert(usize::from(at) % bytes.len(), b"-(),.$9e \n\xe2"[usize::from(byte) % 11]);
+        }
+        match with_file(bytes, |path| read::ledger(path, &Dialect::default(), None)) {
+            Ok(ledger) => assert!(ledger.entries.iter().all(|entry| !entry.postings.is_empty())),
+            Err(error) => assert_eq!(error.lines().count(), 1, "{error}"),
+        }
+    });
 }

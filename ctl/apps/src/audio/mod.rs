@@ -6,6 +6,7 @@ mod spectrogram;
 #[cfg(test)]
 mod tests;
 mod track;
+mod wav;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,7 +21,7 @@ use ringfleet_config::error::{CtlError, CtlResult};
 use self::client::{Received, Streams};
 use self::track::Track;
 use crate::driver::checks::Checks;
-use crate::driver::output::Folder;
+use crate::driver::output::{Csv, Folder, Written};
 use crate::driver::stream::flush;
 use crate::driver::wide::dense_set;
 use crate::driver::{Application, Stage};
@@ -160,6 +161,14 @@ impl Application for Audio {
 
     fn units(&self) -> u64 {
         self.streams.blocks()
+    }
+
+    fn write_input(&mut self, csv: &mut Csv<'_>) -> Written {
+        csv.header("track left right")?;
+        for track in &self.streams.tracks {
+            track.samples.iter().try_for_each(|sample| csv.cells([&track.name]).cells(sample).end())?;
+        }
+        Ok(())
     }
 
     async fn run(self, stage: &Stage<'_>) -> CtlResult<Self::Told> {

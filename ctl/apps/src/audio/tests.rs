@@ -5,6 +5,7 @@ use ringfleet_app_actors::audio::BLOCK;
 use ringfleet_app_actors::audio::serial::Serial;
 
 use super::*;
+use crate::driver::reading::assert_said;
 
 fn wav<S: hound::Sample + Copy>(
     channels: u16,
@@ -52,9 +53,55 @@ fn a_chunk_of_odd_length_and_the_header_of_a_pipe_change_no_sample() {
     assert!(read(&[piped, vec![0; 9000]].concat()).expect_err("too long").contains("all files together"));
 }
 
+/// A mono file whose samples have `bytes` bytes. With `valid_bits` it is extensible.
+fn raw(tag: u16, bytes: u16, bits: u16, valid_bits: Option<u16>, data: &[u8]) -> Vec<u8> {
+    let mut format = vec![valid_bits.map_or(tag, |_| 0xfffe), 1, 8000, 0, 0, 0, bytes, bits];
+    format.extend(
+        valid_bits.into_iter().flat_map(|valid| [22, valid, 4, 0, tag, 0, 0, 0x10, 0x80, 0xaa00, 0x3800, 0x719b]),
+    );
+    let format = Vec::from_iter(format.into_iter().flat_map(u16::to_le_bytes));
+    let length = |chunk: &[u8]| (chunk.len() as u32).to_le_bytes();
+    [&b"RIFF\0\0\0\0WAVEfmt "[..], &length(&format), &format, b"data", &length(data), data].concat()
+}
+
+#[test]
+fn samples_are_read_as_their_header_declares() {
+    let pair = [0.5, -0.25 + 1.0 / 8_388_608.0];
+    let (high, low) = ([0, 0, 0, 0x40, 0, 1, 0, 0xe0], [0, 0, 0x40, 0, 1, 0, 0xe0, 0xff]);
+    let doubles = pair.map(|value| f64::from(value).to_le_bytes()).concat();
+    let plain = raw(1, 4, 32, None, &high);
+    let sizes = [0, 8, 2].map(u64::to_le_bytes).concat();
+    let rf64 =
+        [&b"RF64\xff\xff\xff\xffWAVEds64\x18\0\0\0"[..], &sizes, &plain[12..40], &[0xff; 4], &high, b"LIST\0\0\0\0"];
+    let rifx =
+        b"RIFX\0\0\0\0WAVEfmt \0\0\0\x10\0\x01\0\x01\0\0\x1f\x40\0\0\0\0\0\x03\0\x18data\0\0\0\x06\x40\0\0\xe0\0\x01";
+    for (file, samples, said) in [
+        (raw(1, 4, 32, Some(24), &high), pair, "24-bit integers at the high end of 32 bits"),
+        (raw(1, 4, 24, None, &high), pair, "24-bit integers at the high end of 32 bits"),
+        (raw(1, 4, 24, None, &low), pair, "24-bit integers at the low end of 32 bits"),
+        (raw(1, 3, 24, Some(20), &[0, 0, 0x40, 0, 0, 0xe0]), [0.5, -0.25], "20-bit integers"),
+        (raw(3, 8, 64, None, &doubles), pair, "64-bit floats"),
+        (raw(3, 8, 64, Some(64), &doubles), pair, "64-bit floats"),
+        (raw(7, 1, 8, None, &[0x80, 0x7e]), [32_124.0 / 32_768.0, -8.0 / 32_768.0], "µ-law"),
+        (raw(6, 1, 8, None, &[0xaa, 0x55]), [32_256.0 / 32_768.0, -8.0 / 32_768.0], "A-law"),
+        (rf64.concat(), pair, "mono at 8000 Hz, as 32-bit integers"),
+        (rifx.to_vec(), pair, "mono at 8000 Hz, as 24-bit integers"),
+    ] {
+        assert_eq!(read(&file).expect(said).samples, samples.map(|left| [left, 0.0]), "{said}");
+        assert_said(&[said], 0);
+    }
+    assert!(read(&raw(1, 4, 32, Some(24), &low)).is_ok());
+    assert_said(&["it declares 24 valid bits, but the lower ones are used too"], 1);
+    assert!(read(&raw(2, 256, 4, None, &[0; 256])).is_err_and(|error| error.starts_with("it has format 0x2")));
+}
+
 #[test]
 fn fuzz_wav_files() {
-    let seeds = [wav(1, 16, SampleFormat::Int, &[8192_i16, -4096]), wav(2, 32, SampleFormat::Float, &[-1.0_f32, 0.5])];
+    let seeds = [
+        wav(1, 16, SampleFormat::Int, &[8192_i16, -4096]),
+        wav(2, 32, SampleFormat::Float, &[-1.0_f32, 0.5]),
+        raw(1, 4, 24, None, &[1; 8]),
+    ];
     ringfleet_seed::fuzz!(inputs: 200, max_len: 9, |plan| {
         let Some((seed, edits)) = plan.split_first() else { return };
         let mut bytes = seeds[usize::from(*seed) % seeds.len()].clone();

@@ -2,54 +2,27 @@
 
 use std::f32::consts::TAU;
 use std::fs::File;
-use std::io::{self, BufReader, Cursor, Read, Seek, Write};
+use std::io::{BufReader, Read, Seek, Write};
 use std::path::Path;
 
-use hound::{SampleFormat, WavReader, WavSpec, WavWriter};
+use hound::{SampleFormat, WavSpec, WavWriter};
 use ringfleet_abi::hash::mix64;
 use ringfleet_app_actors::audio::{BLOCK, HOP, SAMPLE_MAX, Samples};
+use ringfleet_commands::files::count;
 use ringfleet_commands::out;
 use ringfleet_config::error::{CtlError, CtlResult};
+use ringfleet_records::names;
 
+use super::wav::{Decoded, Header};
 use crate::driver::output::Written;
+use crate::driver::reading::Reading;
 
 /// Of all files together. The client holds them three times: as input, as output and as the reference's output.
 const SAMPLES_MAX: usize = 1 << 27;
 const GENERATED_RATE_HZ: u32 = 16_000;
 const RATE_MAX_HZ: u32 = 10_000_000;
-
-/// A program that writes to a pipe cannot go back to its header, and announces at least so many bytes.
-const UNKNOWN_BYTES: u64 = 0x7fff_0000;
-
-/// The same WAV file with only its format and its samples, because hound stumbles over chunks of odd or unknown length.
-fn essential_chunks(mut file: impl Read, samples_max: usize) -> io::Result<impl Read> {
-    let mut kept = vec![0; 12];
-    file.read_exact(&mut kept)?;
-    while kept.starts_with(b"RIFF") {
-        let (mut name, mut length) = ([0; 4], [0; 4]);
-        file.read_exact(&mut name)?;
-        file.read_exact(&mut length)?;
-        let (bytes, mut content) = (u64::from(u32::from_le_bytes(length)), Vec::new());
-        match &name {
-            b"data" if bytes >= UNKNOWN_BYTES => {
-                // Whole samples of any size, and more of them than are allowed.
-                file.by_ref().take((samples_max as u64 / 3 + 1) * 24).read_to_end(&mut content)?;
-                length = (content.len() as u32).to_le_bytes();
-            }
-            b"data" => {}
-            b"fmt " if kept.len() == 12 && bytes <= 64 => _ = file.by_ref().take(bytes).read_to_end(&mut content)?,
-            _ => {
-                io::copy(&mut file.by_ref().take(bytes + bytes % 2), &mut io::sink())?;
-                continue;
-            }
-        }
-        kept.extend(name.into_iter().chain(length).chain(content));
-        if name == *b"data" {
-            break;
-        }
-    }
-    Ok(Cursor::new(kept).chain(file))
-}
+/// Floats above this were probably not scaled.
+const PEAK_USUAL_MAX: f32 = 4.0;
 
 /// One recording.
 #[derive(Debug)]
@@ -104,9 +77,19 @@ impl Track {
             // macOS leaves a `._name.wav` beside each file that it copies.
             let is_hidden =
                 |path: &Path| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-            paths
-                .retain(|path| path.extension().is_some_and(|end| end.eq_ignore_ascii_case("wav")) && !is_hidden(path));
+            let is_wav = |path: &Path| path.extension().is_some_and(|end| end.eq_ignore_ascii_case("wav"));
+            paths.retain(|path| !is_hidden(path));
             paths.sort();
+            let others = paths.iter().filter(|path| !is_wav(path));
+            let others = Vec::from_iter(others.map(|path| path.file_name().unwrap_or_default().to_string_lossy()));
+            let mut reading = Reading::new(&path.display().to_string());
+            if !others.is_empty() {
+                reading.note("skipped", names::list(&others));
+            }
+            paths.retain(|path| is_wav(path));
+            if !paths.is_empty() {
+                reading.print(count(paths.len() as u64, "WAV file"));
+            }
         }
         let (mut tracks, mut room) = (Vec::<Self>::new(), SAMPLES_MAX);
         for path in &paths {
@@ -122,46 +105,38 @@ impl Track {
         if tracks.is_empty() { Err(refuse(path, "the folder has no .wav file".to_owned())) } else { Ok(tracks) }
     }
 
-    pub(super) fn read(name: &str, file: impl Read, room: usize) -> Result<Self, String> {
-        let advice =
-            "it must be a WAV file with integer or 32-bit float samples; `ffmpeg -i IN OUT.wav` converts others";
-        let file = essential_chunks(file, room).map_err(|error| format!("it has no samples: {error}; {advice}"))?;
-        let mut reader = WavReader::new(file).map_err(|error| format!("{error}; {advice}"))?;
-        let WavSpec { channels, sample_rate: rate_hz, bits_per_sample, sample_format } = reader.spec();
-        let (channels, length) = (usize::from(channels), reader.duration() as usize);
-        if channels > 2 {
-            return Err(format!("it has {channels} channels; only mono and stereo are supported"));
-        }
+    /// Reads a WAV file of at most `room` samples, and says how.
+    pub(super) fn read(name: &str, mut file: impl Read, room: usize) -> Result<Self, String> {
+        let header = Header::read(&mut file)?;
+        let (rate_hz, is_stereo) = (header.rate_hz, header.channels == 2);
         if !(1..=RATE_MAX_HZ).contains(&rate_hz) {
             return Err(format!("its sample rate of {rate_hz} Hz is not between 1 and {RATE_MAX_HZ}"));
         }
-        if length == 0 {
-            return Err("its header says that it has no samples".to_owned());
+        let limit = format!("all files together may have {SAMPLES_MAX}");
+        if let Some(length) = header.length().filter(|length| *length > room as u64) {
+            return Err(format!("its header announces {length} samples, and {limit}"));
         }
-        if length > room {
-            return Err(format!(
-                "its header announces {length} samples, and all files together may have {SAMPLES_MAX}"
-            ));
+        let Decoded { samples, coding, warning } = header.decode(file, room as u64 + 1)?;
+        if samples.is_empty() {
+            return Err("it has no samples, or its header says so".to_owned());
         }
-        let full_scale = 2.0_f32.powi(i32::from(bits_per_sample) - 1);
-        let values: Box<dyn Iterator<Item = hound::Result<f32>> + '_> = match sample_format {
-            SampleFormat::Float => Box::new(reader.samples::<f32>()),
-            SampleFormat::Int => Box::new(reader.samples::<i32>().map(move |value| Ok(value? as f32 / full_scale))),
-        };
-        let mut samples = Vec::new();
-        for (at, value) in values.enumerate() {
-            let (n, channel) = (at / channels, at % channels);
-            let value = value.map_err(|error| match error {
-                hound::Error::IoError(error) => format!("it ends after {n} of {length} samples: {error}"),
-                error => format!("{error}; {advice}"),
-            })?;
-            if !(-SAMPLE_MAX..=SAMPLE_MAX).contains(&value) {
-                return Err(format!("sample {n} is {value}; full scale is 1, and the limit {SAMPLE_MAX}"));
-            }
-            samples.resize(n + 1, [0.0; 2]);
-            samples[n][channel] = value;
+        if samples.len() > room {
+            return Err(format!("it has more than {room} samples, and {limit}"));
         }
-        Ok(Self { name: name.to_owned(), rate_hz, is_stereo: channels == 2, samples, clean: None })
+        let values = samples.as_flattened();
+        if let Some(at) = values.iter().position(|value| !(-SAMPLE_MAX..=SAMPLE_MAX).contains(value)) {
+            return Err(format!("sample {} is {}; full scale is 1, and the limit {SAMPLE_MAX}", at / 2, values[at]));
+        }
+        let (peak, mut reading) = (values.iter().fold(0.0, |peak, value| value.abs().max(peak)), Reading::new(name));
+        warning.into_iter().for_each(|warning| reading.warn(warning));
+        if peak > PEAK_USUAL_MAX {
+            reading.warn(format_args!("its peak is {peak}, and full scale is 1; the results will be as loud"));
+        }
+        let track = Self { name: name.to_owned(), rate_hz, is_stereo, samples, clean: None };
+        let (seconds, channels) = (track.seconds(), if is_stereo { "stereo" } else { "mono" });
+        reading
+            .print(format_args!("{seconds:.2} s of {channels} at {rate_hz} Hz, as {coding}, with a peak of {peak:.3}"));
+        Ok(track)
     }
 
     /// Writes other samples with this track's rate and channels, as floats, which cannot clip.

@@ -23,6 +23,7 @@ mod quiet;
 mod reshape;
 mod serve;
 
+use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ use ringfleet_commands::app::{App, Cluster};
 use ringfleet_commands::cmd::boxed::Running;
 use ringfleet_commands::cmd::{apply, tell};
 use ringfleet_commands::devices::announce_devices;
+use ringfleet_commands::files::Stdout;
 use ringfleet_commands::settings::asked_to_stop;
 use ringfleet_commands::{document, out};
 use ringfleet_config::error::{CtlError, CtlResult};
@@ -49,6 +51,7 @@ use crate::demo::quiet::{node_pages, wait_quiet};
 use crate::demo::serve::ServeArgs;
 use crate::driver::checks::Checks;
 use crate::driver::half_way::HalfWay;
+use crate::driver::output::Csv;
 use crate::driver::progress::Progress;
 use crate::driver::{Application, Served, Stage};
 use crate::graph::ranges::{GraphArgs, Ranges};
@@ -101,6 +104,9 @@ pub struct DemoArgs {
     /// Run without checkpoints and journal, and kill no node.
     #[arg(long)]
     pub volatile: bool,
+    /// Start no cluster: say how the input is read, and print its rows as CSV.
+    #[arg(long)]
+    pub dry_run: bool,
     #[command(flatten)]
     app_flags: AppFlags,
 }
@@ -129,7 +135,7 @@ pub async fn run(app: &App, args: &DemoArgs) -> CtlResult {
             Some(wavesim) => show(app, args, wavesim).await,
             None => Ok(()),
         },
-        Name::Montecarlo => demonstrate(app, args, Montecarlo::open(input, &flags.of()?)?).await,
+        Name::Montecarlo => demonstrate(app, args, Montecarlo::open(input, &flags.of()?, app.env.wall_ms())?).await,
         Name::Audio => demonstrate(app, args, Audio::open(input, &flags.of()?)?).await,
         Name::Procint => show(app, args, Procint::open(input, &flags.of()?)?).await,
         Name::Accnet => show(app, args, Accnet::open(input, &flags.of()?)?).await,
@@ -138,7 +144,7 @@ pub async fn run(app: &App, args: &DemoArgs) -> CtlResult {
 
 /// Demonstrates an application that has a page, or serves that.
 async fn show<A: Served>(app: &App, args: &DemoArgs, application: A) -> CtlResult {
-    let ServeArgs { serve: Some(port), span } = args.app_flags.of()? else {
+    let (ServeArgs { serve: Some(port), span }, false) = (args.app_flags.of()?, args.dry_run) else {
         return demonstrate(app, args, application).await;
     };
     let page = application.page()?;
@@ -168,7 +174,20 @@ fn configure(app: &App, args: &DemoArgs, nodes_max: u16) -> CtlResult<(TempDir, 
     Ok((folder, config))
 }
 
+fn dry_run(mut application: impl Application) -> CtlResult {
+    let stdout = Stdout::default();
+    let mut output = BufWriter::new(stdout.clone());
+    let written = application.write_input(&mut Csv::new(&mut output));
+    match written.and_then(|()| Ok(output.flush()?)) {
+        Err(error) if !stdout.is_closed() => Err(CtlError::failed("writing to stdout", error)),
+        _ => Ok(()),
+    }
+}
+
 async fn demonstrate<A: Application>(app: &App, args: &DemoArgs, application: A) -> CtlResult {
+    if args.dry_run {
+        return dry_run(application);
+    }
     let (folder, config) = configure(app, args, args.nodes + u16::from(args.nodes > 1))?;
     let spare_devices = config.devices.get(usize::from(args.nodes)).map_or("cpu", String::as_str);
     let mut cluster = LocalCluster::create(&app.env, &config)?;

@@ -10,8 +10,11 @@ pub(crate) mod input;
 pub(crate) mod output;
 pub(crate) mod plot;
 pub(crate) mod progress;
+pub(crate) mod reading;
+pub(crate) mod source;
 pub(crate) mod stream;
 pub(crate) mod subscriber;
+mod survey;
 pub(crate) mod wide;
 
 use std::time::Duration;
@@ -23,6 +26,7 @@ use ringfleet_gateway::console::Page;
 
 use crate::driver::checks::Checks;
 use crate::driver::half_way::HalfWay;
+use crate::driver::output::{Csv, Written};
 use crate::driver::progress::Progress;
 
 /// What an application works with while it runs.
@@ -59,6 +63,11 @@ pub(crate) trait Application {
 
     /// How many of them there will be.
     fn units(&self) -> u64;
+
+    /// Writes its rows as they were understood, for `--dry-run`. Not every input has rows.
+    fn write_input(&mut self, _csv: &mut Csv<'_>) -> Written {
+        Ok(())
+    }
 
     /// Runs it. Half-way calls [`HalfWay::reach`], and before it ends waits for [`HalfWay::wait_done`].
     async fn run(self, stage: &Stage<'_>) -> CtlResult<Self::Told>;

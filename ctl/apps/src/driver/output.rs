@@ -8,7 +8,7 @@ use jiff::SignedDuration;
 use jiff::civil::{self, Date, DateTime};
 use ringfleet_commands::out::escape_controls;
 use ringfleet_config::error::{CtlError, CtlResult};
-use ringfleet_records::needs_guard;
+use ringfleet_records::CsvWriter;
 
 pub(crate) const DAY_MS: i64 = 86_400_000;
 /// The first statements of a graph for Graphviz.
@@ -20,6 +20,9 @@ const BRIEF_CHARS: usize = 48;
 
 /// Any cause of a failed write.
 pub(crate) type Written = Result<(), Box<dyn std::error::Error>>;
+
+/// Rows for a file or for stdout.
+pub(crate) type Csv<'a> = CsvWriter<&'a mut dyn Write>;
 
 /// A folder that exists and takes files.
 #[derive(Debug)]
@@ -33,8 +36,18 @@ impl Folder {
         Ok(Self(path.to_owned()))
     }
 
-    /// Writes or replaces a file.
+    /// Writes or replaces a CSV file.
+    pub(crate) fn write_csv(&self, name: &str, write: impl FnOnce(&mut Csv<'_>) -> Written) -> CtlResult {
+        self.replace(name, |file| write(&mut Csv::new(file)))
+    }
+
+    /// Writes or replaces any other file.
     pub(crate) fn write(&self, name: &str, write: impl FnOnce(&mut BufWriter<File>) -> Written) -> CtlResult {
+        assert!(!name.ends_with(".csv"), "only `write_csv` guards the formulas of {name}");
+        self.replace(name, write)
+    }
+
+    fn replace(&self, name: &str, write: impl FnOnce(&mut BufWriter<File>) -> Written) -> CtlResult {
         let path = self.0.join(name);
         let written = (|| -> Written {
             let mut file = BufWriter::new(File::create(&path)?);
@@ -43,11 +56,6 @@ impl Folder {
         })();
         written.map_err(|error| CtlError::failed(format!("writing {}", path.display()), error))
     }
-}
-
-/// A text as a cell of a CSV file. As in `export`, an apostrophe keeps a spreadsheet from evaluating it.
-pub(crate) fn csv_cell(text: &str) -> String {
-    format!("\"{}{}\"", if needs_guard(text) { "'" } else { "" }, text.replace('"', "\"\""))
 }
 
 /// A name on one line, without its end if it is long.
@@ -82,8 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_stays_text_in_a_spreadsheet_and_in_a_drawing() {
-        assert_eq!(csv_cell("=\"a\""), r#""'=""a""""#);
+    fn a_name_stays_text_in_a_drawing() {
         assert_eq!(dot_text("\\N\"&lt;\n"), r#"\\N\"&amp;lt;\\n"#);
     }
 }

@@ -11,6 +11,7 @@ use ringfleet_commands::out;
 use ringfleet_config::error::CtlResult;
 
 use crate::driver::checks::Checks;
+use crate::driver::output::{Csv, Written};
 use crate::driver::{Application, Stage};
 
 /// The application with its events.
@@ -36,6 +37,10 @@ impl Application for Flights {
 
     fn units(&self) -> u64 {
         self.events.lines()
+    }
+
+    fn write_input(&mut self, csv: &mut Csv<'_>) -> Written {
+        self.events.write(csv)
     }
 
     async fn run(self, stage: &Stage<'_>) -> CtlResult<Self::Told> {

@@ -5,11 +5,13 @@ use std::path::Path;
 
 use ringfleet_actors::flights::csv::{Event, HEADER};
 use ringfleet_commands::files::count;
-use ringfleet_config::error::{CtlError, CtlResult};
+use ringfleet_config::error::CtlResult;
 use ringfleet_records::Error;
 use ringfleet_records::read::{Column, Input, Options, Reader};
 
 use crate::driver::input::Table;
+use crate::driver::output::{Csv, Written};
+use crate::driver::source::Source;
 
 /// The rows of the built-in file.
 const BUILT_IN_EVENTS: u64 = 336_776;
@@ -29,22 +31,9 @@ impl Events {
             let table = start(Input::from_reader(ringfleet_demo_data::FLIGHTS), "built-in events")?;
             return Ok(Self { table, lines: BUILT_IN_EVENTS });
         };
-        let name = path.display().to_string();
-        let unreadable = |error: &dyn std::error::Error| CtlError::usage(format!("reading {name}"), error);
-        // It is read twice, because half-way is a place in the stream. A pipe can be read only once, so it is copied.
-        let mut copy = None;
-        if !path.is_file() {
-            let mut file = tempfile::NamedTempFile::new().map_err(|error| unreadable(&error))?;
-            let copied = if path.as_os_str() == "-" {
-                std::io::copy(&mut std::io::stdin(), &mut file)
-            } else {
-                std::fs::File::open(path).and_then(|mut pipe| std::io::copy(&mut pipe, &mut file))
-            };
-            copied.map_err(|error| unreadable(&error))?;
-            copy = Some(file);
-        }
-        let path = copy.as_ref().map_or(path, |copy| copy.path());
-        let open = || start(Input::open(path).map_err(|error| unreadable(&error))?, &name);
+        // It is read twice, because half-way is a place in the stream.
+        let source = Source::open(path)?;
+        let open = || start(source.input()?, &source.name);
         let lines = Self { table: open()?, lines: 0 }.check()?;
         Ok(Self { table: open()?.without_warnings(), lines })
     }
@@ -56,6 +45,7 @@ impl Events {
             self.lines += 1;
             if let Err(cause) = parsed {
                 malformed += 1;
+                self.table.skip("with a fault");
                 first.get_or_insert(cause);
             }
         }
@@ -64,13 +54,27 @@ impl Events {
                 Err(self.table.error(format_args!("{malformed} of {} malformed; {first}", count(self.lines, "row"))))
             }
             _ if self.lines == 0 => Err(self.table.error("no events in it")),
-            _ => Ok(self.lines),
+            _ => {
+                self.table.report();
+                Ok(self.lines)
+            }
         }
     }
 
     /// How many rows there are, malformed ones included.
     pub fn lines(&self) -> u64 {
         self.lines
+    }
+
+    /// Writes the rows that are events.
+    pub(super) fn write(&mut self, csv: &mut Csv<'_>) -> Written {
+        csv.cells(HEADER.split(',')).end()?;
+        while let Some(parsed) = self.next(|_| ()).map_err(|error| error.text)? {
+            if parsed.is_ok() {
+                csv.cells(values(&self.table.reader)?).end()?;
+            }
+        }
+        Ok(())
     }
 
     /// Passes the next event to `take`, or says where and why the row is malformed. `None` at the end.

@@ -1,24 +1,27 @@
 //! A graph from a list of edges: a table with named columns, plain lines of `from to [weight]`, or a Matrix Market file.
 
 use std::collections::HashMap;
-use std::fmt::Display;
-use std::io::{Cursor, Read};
 use std::path::Path;
-use std::sync::Arc;
 
 use ringfleet_app_actors::graph::csr::{Csr, EDGES_MAX, Edge};
-use ringfleet_commands::out;
-use ringfleet_config::error::{CtlError, CtlResult};
-use ringfleet_records::ErrorKind;
+use ringfleet_commands::files::count;
+use ringfleet_config::error::CtlResult;
 use ringfleet_records::names::alike;
-use ringfleet_records::read::{Column, Input, Options, Place, Reader, TextLines};
+use ringfleet_records::read::{Reader, TextLines};
+use ringfleet_records::{ErrorKind, excerpt};
 
+use super::direction::{Direction, Preamble, mirrored};
+use super::plain::{Plain, Weight};
+use crate::driver::dialect::{Dialect, Field, advised, warn_of_twins};
 use crate::driver::input::Table;
+use crate::driver::reading::Reading;
+use crate::driver::source::Source;
 
 /// The names that a header may give to an edge's ends.
-const ENDS: [[&str; 2]; 3] = [["from", "to"], ["source", "target"], ["src", "dst"]];
-/// The most rows of a Matrix Market file, each of which is a vertex even without edges.
-const MATRIX_ROWS_MAX: u64 = 1 << 26;
+pub(super) const ENDS: [[&str; 2]; 3] = [["from", "to"], ["source", "target"], ["src", "dst"]];
+/// The first two are required. Gephi's `Type` is `Directed` or `Undirected`, and Cytoscape's `directed` is true or false.
+const FIELDS: [Field; 4] =
+    [("from", &["source", "src"]), ("to", &["target", "dst"]), ("weight", &[]), ("type", &["directed", "direction"])];
 
 /// A graph whose vertices are numbered in the order of their names.
 #[derive(Debug, PartialEq)]
@@ -29,18 +32,19 @@ pub(super) struct Named {
 
 /// Edges between vertices that are numbered as they appear.
 #[derive(Default)]
-struct Builder {
-    numbers: HashMap<String, u32>,
-    edges: Vec<Edge>,
+pub(super) struct Builder {
+    pub numbers: HashMap<String, u32>,
+    /// Each with the direction that its own row declares.
+    pub edges: Vec<(Edge, Option<Direction>)>,
 }
 
 /// The number that a name spells. Data frames save integers as `7.0`.
-fn integer(name: &str) -> Option<u64> {
+pub(super) fn integer(name: &str) -> Option<u64> {
     name.strip_suffix(".0").unwrap_or(name).parse().ok()
 }
 
 impl Builder {
-    fn vertex(&mut self, name: &str) -> u32 {
+    pub(super) fn vertex(&mut self, name: &str) -> u32 {
         self.numbers.get(name).copied().unwrap_or_else(|| {
             let number = self.numbers.len() as u32;
             self.numbers.insert(name.to_owned(), number);
@@ -48,7 +52,13 @@ impl Builder {
         })
     }
 
-    fn add(&mut self, from: &str, to: &str, weight: f64) -> Result<(), String> {
+    pub(super) fn add(
+        &mut self,
+        from: &str,
+        to: &str,
+        weight: f64,
+        direction: Option<Direction>,
+    ) -> Result<(), String> {
         if from.is_empty() || to.is_empty() {
             return Err("an edge needs both of its vertices".to_owned());
         }
@@ -59,12 +69,16 @@ impl Builder {
             return Err(format!("more than {EDGES_MAX} edges"));
         }
         let edge = (self.vertex(from), self.vertex(to), weight as f32);
-        self.edges.push(edge);
+        self.edges.push((edge, direction));
         Ok(())
     }
 
     /// If all names are integers, they are ordered and compared as such.
-    fn finish(self) -> Named {
+    fn finish(
+        self,
+        direction: impl Fn(Option<Direction>) -> Direction,
+        reading: &mut Reading,
+    ) -> Result<Named, String> {
         let are_integers = self.numbers.keys().all(|name| integer(name).is_some());
         let key = |(name, number): (String, u32)| match integer(&name).filter(|_| are_integers) {
             Some(value) => (value, value.to_string(), number),
@@ -79,200 +93,125 @@ impl Builder {
             }
             places[number as usize] = names.len() as u32 - 1;
         }
-        let edges = self.edges.iter().map(|&(from, to, weight)| (places[from as usize], places[to as usize], weight));
-        Named { graph: Csr::new(names.len() as u32, edges), names }
+        let place = |vertex: u32| places[vertex as usize];
+        let listed =
+            self.edges.into_iter().map(|((from, to, weight), own)| ((place(from), place(to), weight), direction(own)));
+        let edges = mirrored(&Vec::from_iter(listed), reading)?;
+        Ok(Named { graph: Csr::new(names.len() as u32, edges.iter().copied()), names })
     }
 }
 
-/// Reads a file, or stdin for `-`.
-pub(super) fn read(path: &Path, decimal_mark: Option<char>) -> CtlResult<Named> {
-    let name = path.display().to_string();
-    // The form is found by trying, and a pipe can be read only once.
-    let mut bytes = Vec::new();
-    let read = match path == Path::new("-") {
-        true => std::io::stdin().read_to_end(&mut bytes),
-        false => std::fs::File::open(path).and_then(|mut file| file.read_to_end(&mut bytes)),
-    };
-    read.map_err(|error| CtlError::usage(format!("reading {name}"), error))?;
-    parse(&bytes.into(), &name, decimal_mark)
-}
-
-fn parse(bytes: &Arc<[u8]>, name: &str, decimal_mark: Option<char>) -> CtlResult<Named> {
-    let wrong =
-        |cause: &dyn Display| CtlError::usage(format!("reading {name}"), out::escape_controls(&cause.to_string()));
-    let input = || Input::from_reader(Cursor::new(bytes.clone()));
-    let options = Options { decimal_mark, ..Options::default() };
-    let columns = ENDS.map(|[from, to]| [Column::required(from), Column::required(to), Column::optional("weight")]);
-    let lines = TextLines::open(input(), &options).map_err(|error| wrong(&error))?;
-    let has = |columns: &&[Column; 3]| match Reader::open(input(), *columns, &options) {
-        // JSON Lines name their columns in each row.
-        Ok(mut reader) if lines.is_none() => reader.advance().is_ok() && reader.text(0).is_ok(),
-        opened => opened.err().is_none_or(|error| error.kind() != ErrorKind::MissingColumn),
-    };
+/// Reads a file, or stdin for `-`, and says how. `is_undirected` overrides what it declares.
+pub(super) fn read(path: &Path, dialect: &Dialect, is_undirected: Option<bool>) -> CtlResult<Named> {
+    let source = Source::open(path)?;
+    let lines = || TextLines::open(source.input()?, &dialect.options).map_err(|error| source.error(advised(&error)));
+    let preamble = lines()?.map(Preamble::read).transpose().map_err(|cause| source.error(cause))?.unwrap_or_default();
+    // Without the weight, which the user may name by its number.
+    let ends = &dialect.wanted(&FIELDS, 2)?[..2];
+    let lacks_ends =
+        Reader::open(source.input()?, ends, &dialect.options).is_err_and(|it| it.kind() == ErrorKind::MissingColumn);
+    let is_plain = preamble.is_matrix || lacks_ends && ["from", "to"].iter().all(|end| dialect.chosen(end).is_none());
 
     let mut builder = Builder::default();
-    let warn = |warning: String| out::say(out::escape_controls(&format!("warning: {name}: {warning}")));
-    match (columns.iter().find(has), lines) {
-        (None, Some(lines)) => {
-            plain(lines, decimal_mark, &mut builder).map_err(|cause| wrong(&cause))?.into_iter().for_each(warn);
-        }
-        (found, _) => rows(Table::new(input(), name, found.unwrap_or(&columns[0]), &options)?, &mut builder)?,
+    let Some(lines) = lines()?.filter(|_| is_plain) else {
+        let mut table = dialect.table(&source, &FIELDS, 2, &[2], None)?;
+        rows(&mut table, &mut builder)?;
+        let named = complete(builder, preamble, is_undirected, &mut table.reading).map_err(|it| source.error(it))?;
+        table.report();
+        return Ok(named);
+    };
+    let weight = dialect.chosen("weight").map_or(Weight::Usual, Weight::Chosen);
+    let (mut plain, mut reading) =
+        (Plain::new(preamble.is_matrix, dialect.options.decimal_mark, weight), Reading::new(&source.name));
+    plain.read(lines, &mut builder, &mut reading).map_err(|cause| source.error(cause))?;
+    if plain.has_attributes && is_undirected.is_none() && preamble.direction.is_none() {
+        reading.warn("NetworkX does not write whether a graph is directed; pass --directed or --undirected");
     }
-    if builder.edges.is_empty() {
-        return Err(wrong(&"no edges in it"));
-    }
-    let named = builder.finish();
-    let texts = || named.names.iter().filter(|name| integer(name).is_none());
-    if let Some(text) = texts().next().filter(|_| 2 * texts().count() < named.names.len()) {
-        warn(format!("most vertices are numbers, but `{text}` is not; all are read as names"));
-    }
+    let what =
+        count(builder.edges.len() as u64, "line") + if preamble.is_matrix { " of Matrix Market" } else { " of edges" };
+    let named = complete(builder, preamble, is_undirected, &mut reading).map_err(|cause| source.error(cause))?;
+    reading.print(what);
     Ok(named)
 }
 
-fn rows(mut table: Table, builder: &mut Builder) -> CtlResult {
+fn rows(table: &mut Table, builder: &mut Builder) -> CtlResult {
     while table.advance()? {
-        let text = |column| table.reader.text(column).map_err(|error| table.error(error));
+        let text = |column| table.reader.text(column).map_err(|error| table.error(advised(&error)));
         let weight = match table.number(2)? {
             None if !table.reader.is_null(2) => return Err(table.row_error("the `weight` is missing")),
             weight => weight.unwrap_or(1.0),
         };
-        builder.add(text(0)?.trim(), text(1)?.trim(), weight).map_err(|cause| table.row_error(cause))?;
+        let is_flag = || table.source(3).is_some_and(|name| alike(name, "directed"));
+        // The column may as well hold the kind of a relation.
+        let direction = match text(3).unwrap_or_default().trim().to_lowercase().as_str() {
+            "directed" => Some(Direction::Directed),
+            "undirected" | "mutual" => Some(Direction::Undirected),
+            "true" | "yes" | "1" if is_flag() => Some(Direction::Directed),
+            "false" | "no" | "0" if is_flag() => Some(Direction::Undirected),
+            _ => None,
+        };
+        builder.add(text(0)?.trim(), text(1)?.trim(), weight, direction).map_err(|cause| table.row_error(cause))?;
+    }
+    if table.source(2).is_none() {
+        table.reading.note("weights", "every edge weighs 1");
     }
     Ok(())
 }
 
-/// The fields of a line. Commas separate only if nothing else does, because they can be decimal marks.
-fn fields(line: &str) -> Vec<&str> {
-    let has_spaced_commas = line.contains(", ") || line.contains(" ,");
-    let delimiter = ['\t', ';', '|'].into_iter().find(|delimiter| line.contains(*delimiter));
-    let delimiter = delimiter.or((has_spaced_commas || line.split_whitespace().count() != 3).then_some(','));
-    let mut fields: Vec<&str> = match delimiter.filter(|delimiter| line.contains(*delimiter)) {
-        Some(delimiter) => line.split(delimiter).map(|field| field.trim().trim_matches('"')).collect(),
-        None => line.split_whitespace().map(|field| field.trim_matches('"')).collect(),
+/// Decides the directions, and says by what.
+fn complete(
+    builder: Builder,
+    preamble: Preamble,
+    is_undirected: Option<bool>,
+    reading: &mut Reading,
+) -> Result<Named, String> {
+    let listed = builder.edges.len() as u64;
+    if listed == 0 {
+        return Err("no edges in it".to_owned());
+    }
+    let declared = preamble.direction.as_ref().map(|(direction, _)| *direction).unwrap_or_default();
+    let direction = |own: Option<Direction>| match is_undirected {
+        Some(false) => Direction::Directed,
+        Some(true) if declared == Direction::Directed => Direction::Undirected,
+        Some(true) => declared,
+        None => own.unwrap_or(declared),
     };
-    // NetworkX writes `{}` for an edge without data.
-    while fields.last().is_some_and(|last| last.is_empty() || *last == "{}") {
-        fields.pop();
+    let cause = match (is_undirected, &preamble.direction) {
+        (Some(true), _) => "by --undirected".to_owned(),
+        (Some(false), _) => "by --directed".to_owned(),
+        _ if builder.edges.iter().any(|(_, own)| own.is_some()) => "as the rows say".to_owned(),
+        (_, Some((_, place))) => format!("as {place} says"),
+        _ => "because the file does not say; --undirected changes that".to_owned(),
+    };
+    let kind = match builder.edges.iter().filter(|(_, own)| direction(*own) != Direction::Directed).count() as u64 {
+        0 => "directed".to_owned(),
+        _ if direction(None) == Direction::Skew => "both ways, with opposite weights".to_owned(),
+        both if both == listed => "undirected".to_owned(),
+        both => format!("{both} of {listed} edges undirected"),
+    };
+    reading.note("direction", format_args!("{kind}, {cause}"));
+    if let Some(announced) = preamble.edges.filter(|edges| *edges != listed && edges.saturating_mul(2) != listed) {
+        reading.warn(format_args!("a comment announces {announced} edges, and it has {listed}"));
     }
-    fields
-}
-
-/// What is known of a file without named columns.
-#[derive(Default)]
-struct Form {
-    /// Whether each entry stands for two edges, if the file has the banner of Matrix Market.
-    is_symmetric: Option<bool>,
-    /// Its rows and entries, once its size line is read.
-    size: Option<(u64, u64)>,
-    entries: u64,
-    /// The first edge's line, and its number of fields.
-    first: Option<(Place, usize)>,
-}
-
-/// Reads lines of `from to [weight]`. Returns a warning if it has had to guess whether the first is a header.
-fn plain(mut lines: TextLines, decimal_mark: Option<char>, builder: &mut Builder) -> Result<Option<String>, String> {
-    let (mut form, mut warning) = (Form::default(), None);
-    while let Some((place, line)) = lines.advance().map_err(|error| error.to_string())? {
-        let (line, at) = (line.trim(), |cause: String| format!("{place}: {cause}"));
-        if let Some(banner) = line.strip_prefix("%%MatrixMarket") {
-            form.is_symmetric = Some(is_symmetric(banner).map_err(at)?);
-        }
-        let fields = fields(line);
-        if line.starts_with(['#', '%']) || fields.is_empty() {
-            continue;
-        }
-        let is_first = form.first.is_none() && form.is_symmetric.is_none();
-        if let (true, [from, to, ..]) = (is_first, &fields[..]) {
-            if alike(from, "vertex") && alike(to, "to") {
-                return Err(at("this is a list of vertices: pass it with --input and --ranges".to_owned()));
-            }
-            if ENDS.iter().any(|ends| alike(from, ends[0]) && alike(to, ends[1])) {
-                continue;
-            }
-            if ENDS.as_flattened().iter().any(|end| alike(from, end) || alike(to, end)) {
-                return Err(at("a header needs both ends of an edge, such as `from` and `to`".to_owned()));
-            }
-            if integer(from).and(integer(to)).is_none() {
-                warning =
-                    Some(at(format!("`{line}` is read as an edge; a header must be `from,to` or `source,target`")));
-            }
-        }
-        form.add(place, &fields, decimal_mark, builder).map_err(at)?;
+    let named = builder.finish(direction, reading)?;
+    let texts = || named.names.iter().filter(|name| integer(name).is_none());
+    if let Some(text) = texts().next().filter(|_| 2 * texts().count() < named.names.len()) {
+        reading.warn(format_args!("most vertices are numbers, but `{}` is not; all are read as names", excerpt(text)));
     }
-    // Two names above nothing but numbers are a header.
-    let mut texts = builder.numbers.iter().filter(|(name, _)| integer(name).is_none());
-    let has_two = builder.numbers.len() > 2 && texts.by_ref().take(2).filter(|(_, number)| **number < 2).count() == 2;
-    let is_alone = || builder.edges.iter().skip(1).all(|(from, to, _)| *from.min(to) >= 2);
-    if let Some((place, _)) = form.first.filter(|_| has_two && texts.next().is_none() && is_alone()) {
-        return Err(format!("{place} looks like a header: name the columns `from` and `to`, or begin it with `#`"));
+    if texts().next().is_some() {
+        warn_of_twins(&named.names, "vertices", reading);
     }
-    match form.size {
-        Some((_, entries)) if entries != form.entries => {
-            Err(format!("it has {} entries, and its size line says {entries}", form.entries))
-        }
-        _ => Ok(warning),
-    }
-}
-
-fn is_symmetric(banner: &str) -> Result<bool, String> {
-    match banner.to_lowercase().split_whitespace().collect::<Vec<_>>()[..] {
-        ["matrix", "coordinate", "real" | "integer" | "pattern", kind @ ("general" | "symmetric")] => {
-            Ok(kind != "general")
-        }
-        _ => Err("only a general or symmetric coordinate matrix of real numbers can be read".to_owned()),
-    }
-}
-
-impl Form {
-    fn add(
-        &mut self,
-        place: Place,
-        fields: &[&str],
-        decimal_mark: Option<char>,
-        to: &mut Builder,
-    ) -> Result<(), String> {
-        if self.is_symmetric.is_some() && self.size.is_none() {
-            let size = match fields.iter().map(|field| integer(field)).collect::<Vec<_>>()[..] {
-                [Some(rows), Some(columns), Some(entries)] if rows == columns && rows <= MATRIX_ROWS_MAX => {
-                    (rows, entries)
-                }
-                _ => return Err(format!("expected the size of a square matrix of at most {MATRIX_ROWS_MAX} rows")),
-            };
-            for vertex in 1..=size.0 {
-                to.vertex(&vertex.to_string());
-            }
-            self.size = Some(size);
-            return Ok(());
-        }
-        let (first, width) = *self.first.get_or_insert((place, fields.len()));
-        let (a, b, weight) = match *fields {
-            _ if fields.len() != width => return Err(format!("{} fields, but {first} has {width}", fields.len())),
-            [a, b] => (a, b, 1.0),
-            [a, b, weight] => {
-                let parsed = weight.replace(decimal_mark.unwrap_or('.'), ".").parse();
-                let hint = if weight.contains(',') { "; pass --decimal-mark" } else { "" };
-                (a, b, parsed.map_err(|_| format!("the weight `{weight}` is not a number{hint}"))?)
-            }
-            _ => return Err(format!("expected two vertices and perhaps a weight, found {width} fields")),
-        };
-        if let Some((rows, _)) = self.size
-            && [a, b].iter().any(|name| integer(name).is_none_or(|number| !(1..=rows).contains(&number)))
-        {
-            return Err(format!("the rows and columns are numbered from 1 to {rows}"));
-        }
-        self.entries += 1;
-        to.add(a, b, weight)?;
-        if self.is_symmetric == Some(true) && a != b { to.add(b, a, weight) } else { Ok(()) }
-    }
+    Ok(named)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::driver::input::with_file;
+    use crate::driver::reading::assert_said;
 
     fn named(text: &str) -> Result<Named, String> {
-        with_file(text, |path| read(path, None))
+        with_file(text, |path| read(path, &Dialect::default(), None))
     }
 
     fn expected(names: &[&str], edges: &[Edge]) -> Result<Named, String> {
@@ -301,10 +240,67 @@ mod tests {
     }
 
     #[test]
+    fn a_declared_direction_is_followed_unless_a_flag_says_otherwise() {
+        let (names, one_way) = (["1", "2", "3"], [(0, 1, 2.0), (1, 2, 1.0)]);
+        let both_ways = expected(&names, &[(0, 1, 2.0), (1, 0, 2.0), (1, 2, 1.0), (2, 1, 1.0)]);
+        let forced =
+            |text: &str, is_undirected| with_file(text, |path| read(path, &Dialect::default(), Some(is_undirected)));
+        for (text, said) in [
+            ("# Undirected graph: a.txt\n# Nodes: 3 Edges: 2\n1\t2\t2\n2\t3\t1\n", "as line 1 says"),
+            ("% sym positive\n1 2 2\n2 3 1\n", "as line 1 says"),
+            ("# roads\n# directed: false\nfrom,to,weight\n1,2,2\n2,3,1\n", "as line 2 says"),
+            ("Source,Target,Type,Weight\n1,2,Undirected,2\n2,3,Undirected,1\n", "as the rows say"),
+            ("source,target,directed,weight\n1,2,FALSE,2\n2,3,FALSE,1\n", "as the rows say"),
+            ("%MatrixMarket matrix coordinate real symmetric\n3 3 2\n1 2 2\n2 3 1\n", "as line 1 says"),
+        ] {
+            assert_eq!(named(text), both_ways, "{text}");
+            assert_said(&[&format!("direction  undirected, {said}")], 0);
+            assert_eq!(forced(text, false), expected(&names, &one_way), "{text}");
+        }
+        for (text, said) in [
+            ("1 2 {'a': 'x, y', 'weight': np.float64(2.0)}\n2 3 {}\n", "pass --directed or --undirected"),
+            ("1 2 2 1700000000\n2 3 1 1700000001\n", "`field 4` not read"),
+            ("from to year weight\n1 2 1999 2\n2 3 2000 1\n", "`year` not read"),
+            ("# Directed graph\n# Nodes: 3 Edges: 9\n1 2 2\n2 3 1\n", "announces 9 edges, and it has 2"),
+        ] {
+            assert_eq!(named(text), expected(&names, &one_way), "{text}");
+            assert_said(&["direction  directed", said], 1);
+            assert_eq!(forced(text, true), both_ways, "{text}");
+        }
+        assert_eq!(named("# undirected\n1 2 2\n2 1 2\n2 3 1\n3 2 1\n"), both_ways);
+        let mixed = named("source,target,type\n1,2,Undirected\n2,3,Directed\n");
+        assert_eq!(mixed, expected(&names, &[(0, 1, 1.0), (1, 0, 1.0), (1, 2, 1.0)]));
+        let skew = named("%%MatrixMarket matrix coordinate integer skew-symmetric\n%\n3 3 1\n2 1 -2\n");
+        assert_eq!(skew, expected(&names, &[(1, 0, -2.0), (0, 1, 2.0)]));
+    }
+
+    #[test]
+    fn a_named_column_gives_the_weight() {
+        for (text, columns) in [
+            ("a,b,weight,cost\n1,2,7,0.5\n", &["from=a", "to=b", "weight=cost"][..]),
+            ("1 2 7 0.5\n", &["weight=4"]),
+            ("1 2 {'weight': 7, 'cost': 0.5}\n", &["weight=cost"]),
+        ] {
+            let dialect = Dialect { columns: columns.iter().map(ToString::to_string).collect(), ..Dialect::default() };
+            assert_eq!(
+                with_file(text, |path| read(path, &dialect, None)),
+                expected(&["1", "2"], &[(0, 1, 0.5)]),
+                "{text}"
+            );
+        }
+        assert_eq!(named("from,to,edge_weight\n1,2,0.5\n"), expected(&["1", "2"], &[(0, 1, 1.0)]));
+        assert_said(&["pass --column 'weight=edge_weight'"], 1);
+    }
+
+    #[test]
     fn a_wrong_list_is_named_with_its_line() {
         for (text, cause) in [
             ("1 2\n3\n", "line 2: 1 fields, but line 1 has 2"),
-            ("1 2 3 4\n", "line 1: expected two vertices and perhaps a weight"),
+            ("1\n", "line 1: expected two vertices and perhaps a weight"),
+            ("3 3 2\n2 1 1\n3 2 1\n", "line 1 looks like the size of a matrix"),
+            ("p sp 2 1\na 1 2 5\n", "line 1: DIMACS files"),
+            ("% bip unweighted\n1 1\n", "line 1: a bipartite graph"),
+            ("%%MatrixMarket matrix coordinate complex general\n1 1 1\n1 1 2 3\n", "line 1: only a coordinate matrix"),
             ("1 2 heavy\n", "line 1: the weight `heavy` is not a number"),
             ("1 2 1e40\n", "line 1: the weight 1e40 does not fit"),
             ("u,v\n1,2\n", "line 1 looks like a header"),
@@ -325,6 +321,7 @@ mod tests {
         let seeds = [
             "# x\n1 2 0.5\n2 3 1\n",
             "from;to\na;b\n",
+            "# undirected\n1 2 {'weight': 2}\n",
             "%%MatrixMarket matrix coordinate real symmetric\n3 3 1\n2 1 4\n",
         ];
         ringfleet_seed::fuzz!(inputs: 200, max_len: 9, |plan| {
@@ -333,9 +330,9 @@ mod tests {
             for &[at, byte] in edits.as_chunks().0 {
                 bytes.insert(usize::from(at) % bytes.len(), byte % 130);
             }
-            match parse(&bytes.into(), "edges", None) {
+            match with_file(bytes, |path| read(path, &Dialect::default(), None)) {
                 Ok(Named { names, graph }) => assert!(graph.columns.iter().all(|to| (*to as usize) < names.len())),
-                Err(error) => assert_eq!(error.text.lines().count(), 1, "{}", error.text),
+                Err(error) => assert_eq!(error.lines().count(), 1, "{error}"),
             }
         });
     }

@@ -1,7 +1,9 @@
 //! The `graph` application: edges are told to the vertices, and the rest is asked now and then how far it is.
 //! `ranges` is its form with wide actors.
 
+mod direction;
 mod edges;
+mod plain;
 pub(crate) mod ranges;
 mod read;
 mod run;
@@ -17,6 +19,7 @@ use ringfleet_config::error::CtlResult;
 
 use crate::driver::ask::ask_all;
 use crate::driver::checks::Checks;
+use crate::driver::output::{Csv, Written};
 use crate::driver::{Application, Stage};
 
 /// Rounds of PageRank.
@@ -35,7 +38,7 @@ impl Graph {
     /// # Errors
     /// What is wrong with the file, and in which line.
     pub fn open(path: Option<&Path>) -> CtlResult<Self> {
-        Ok(Self { graph: read::graph(path)? })
+        Ok(Self { graph: read::graph(path, false)? })
     }
 }
 
@@ -48,6 +51,14 @@ impl Application for Graph {
     fn units(&self) -> u64 {
         // The last one settles. How many the components take is known when they are there.
         u64::from(ROUNDS) + 1
+    }
+
+    fn write_input(&mut self, csv: &mut Csv<'_>) -> Written {
+        csv.header("from to")?;
+        for (from, row) in self.graph.names.iter().zip(&self.graph.to) {
+            row.iter().try_for_each(|to| csv.row(&[from, &self.graph.names[*to as usize]]))?;
+        }
+        Ok(())
     }
 
     async fn run(self, stage: &Stage<'_>) -> CtlResult<Self::Told> {

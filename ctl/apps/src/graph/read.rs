@@ -16,7 +16,7 @@ const ROW_BYTES_MAX: usize = 1 << 30;
 const EDGES_MAX: usize = 1 << 29;
 
 /// Reads a file, or the built-in WordNet 3.0, whose licence is at its top.
-pub(crate) fn graph(path: Option<&Path>) -> CtlResult<Graph> {
+pub(crate) fn graph(path: Option<&Path>, is_undirected: bool) -> CtlResult<Graph> {
     let columns = ["vertex", "to"].map(Column::required);
     // Editors trim the tab after a vertex that has no edges.
     let options = Options { short_rows: true, verbatim: true, row_bytes_max: ROW_BYTES_MAX, ..Options::default() };
@@ -47,6 +47,12 @@ pub(crate) fn graph(path: Option<&Path>) -> CtlResult<Graph> {
         if let Some(&to) = to.iter().find(|to| **to as usize >= vertices) {
             return Err(table.error(format_args!("{place}: {}", ListProblem::NoSuchVertex { to, vertices })));
         }
+    }
+    if path.is_some() {
+        let direction =
+            if is_undirected { "undirected, by --undirected" } else { "from each vertex to the rows in `to`" };
+        table.reading.note("direction", direction);
+        table.report();
     }
     Ok(graph)
 }
@@ -98,7 +104,7 @@ mod tests {
     use crate::driver::input::with_file;
 
     fn read(text: &str) -> Result<Graph, String> {
-        with_file(text, |path| graph(Some(path)))
+        with_file(text, |path| graph(Some(path), false))
     }
 
     #[test]

@@ -3,6 +3,7 @@
 pub(crate) mod bench;
 mod client;
 mod convergence;
+mod history;
 mod read;
 mod report;
 
@@ -17,8 +18,9 @@ use ringfleet_config::error::CtlResult;
 use ringfleet_records::read::Options;
 
 use crate::driver::checks::Checks;
+use crate::driver::dialect::Dialect;
 use crate::driver::input::decimal_mark;
-use crate::driver::output::Folder;
+use crate::driver::output::{Csv, DAY_MS, Folder, Written};
 use crate::driver::{Application, Stage};
 
 /// The actors. The results depend on their number, and not on where they run.
@@ -32,9 +34,21 @@ pub(crate) struct MontecarloArgs {
     /// montecarlo: Paths for each option, and scenarios for the risk [default: 262144].
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(4096..=1 << 34))]
     paths: Option<u64>,
-    /// montecarlo: Daily prices, with a column `date` and one for each underlying.
+    /// montecarlo: Prices, with a column `date` and one for each underlying.
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
+    /// montecarlo: How many of those prices make a year [default: by their dates, such as 252 or 52].
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=366), requires = "history")]
+    periods_per_year: Option<u16>,
+    /// montecarlo: Take a field of the book, or the history's `date` or an underlying, from a column with another name.
+    #[arg(long, value_name = "FIELD=COLUMN")]
+    column: Vec<String>,
+    /// montecarlo: The form of the history's dates, such as `%m/%d/%Y`.
+    #[arg(long, value_name = "FORMAT")]
+    time_format: Option<String>,
+    /// montecarlo: Encoding of the files.
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<String>,
     /// montecarlo: Horizon of the risk, in trading days [default: 10].
     #[arg(long, value_name = "DAYS", value_parser = value_parser!(u16).range(1..=252))]
     horizon: Option<u16>,
@@ -66,9 +80,13 @@ pub(crate) struct Montecarlo {
 
 impl Montecarlo {
     /// Reads a book, or the built-in one.
-    pub(crate) fn open(path: Option<&Path>, args: &MontecarloArgs) -> CtlResult<Self> {
-        let options = Options { decimal_mark: args.decimal_mark, ..Options::default() };
-        let (book, source) = read::book(path, args.history.as_deref(), &options)?;
+    pub(crate) fn open(path: Option<&Path>, args: &MontecarloArgs, now_ms: u64) -> CtlResult<Self> {
+        let options =
+            Options { encoding: args.encoding.clone(), decimal_mark: args.decimal_mark, ..Options::default() };
+        let dialect = Dialect { columns: args.column.clone(), time_format: args.time_format.clone(), options };
+        let (per_year, today) = (args.periods_per_year, (now_ms as i64 / DAY_MS) as i32);
+        let prices = args.history.as_deref().map(|path| read::Prices { path, per_year, today });
+        let (book, source) = read::book(path, prices, &dialect)?;
         let settings = Settings {
             seed: args.seed.unwrap_or(1),
             paths: args.paths.unwrap_or(1 << 18),
@@ -93,6 +111,10 @@ impl Application for Montecarlo {
 
     fn units(&self) -> u64 {
         self.valuation.jobs() as u64
+    }
+
+    fn write_input(&mut self, csv: &mut Csv<'_>) -> Written {
+        report::book(&self.valuation.book, csv)
     }
 
     async fn run(mut self, stage: &Stage<'_>) -> CtlResult<Self> {

@@ -1,13 +1,12 @@
 //! The results of a valuation, for the terminal and as CSV files.
 
-use std::io::Write;
-
 use ringfleet_app_actors::montecarlo::Estimate;
+use ringfleet_app_actors::montecarlo::book::Book;
 use ringfleet_app_actors::montecarlo::valuation::{Priced, Valuation};
 use ringfleet_commands::out::{Table, escape_controls, thousands};
 use ringfleet_config::error::CtlResult;
 
-use crate::driver::output::{Folder, csv_cell};
+use crate::driver::output::{Csv, Folder, Written};
 
 const MEASURES: [&str; 6] = ["price", "delta", "gamma", "vega", "rho", "theta"];
 
@@ -54,23 +53,45 @@ pub(super) fn text(valuation: &Valuation, source: &str) -> String {
     text + "Brackets hold the standard error in units of the last digit.\n"
 }
 
+/// The positions with all that they take from other rows and from the history.
+pub(super) fn book(book: &Book, csv: &mut Csv<'_>) -> Written {
+    csv.header("name underlying quantity spot risk_volatility type volatility strike years rate dividend fixings")?;
+    for position in &book.positions {
+        let underlying = &book.underlyings[position.underlying];
+        csv.cells([&position.name, &underlying.name]).cells([
+            position.quantity,
+            underlying.spot,
+            underlying.volatility,
+        ]);
+        let Some(it) = position.option else {
+            csv.cells(["spot"]).cells([""; 6]).end()?;
+            continue;
+        };
+        let kind = [if it.fixings > 1 { "asian-" } else { "" }, if it.is_call { "call" } else { "put" }].concat();
+        csv.row(&[&kind, &it.volatility, &it.strike, &it.years, &it.rate, &it.dividend, &it.fixings])?;
+    }
+    Ok(())
+}
+
 pub(super) fn save(valuation: &Valuation, folder: &Folder) -> CtlResult {
-    folder.write("positions.csv", |file| {
-        let headings = MEASURES.map(|name| format!("{name},{name}_error")).join(",");
-        writeln!(file, "name,quantity,{headings},variance_ratio")?;
+    let exact = |value: f64| format!("{value:?}");
+    folder.write_csv("positions.csv", |csv| {
+        let headings = MEASURES.map(|name| format!("{name} {name}_error")).join(" ");
+        csv.header(&format!("name quantity {headings} variance_ratio"))?;
         for (position, priced) in valuation.book.positions.iter().zip(&valuation.priced) {
-            let cells = measures(priced).map(|it| format!("{:?},{:?}", it.value, it.error)).join(",");
-            writeln!(file, "{},{},{cells},{:?}", csv_cell(&position.name), position.quantity, priced.variance_ratio)?;
+            let values =
+                measures(priced).into_iter().flat_map(|it| [it.value, it.error]).chain([priced.variance_ratio]);
+            csv.cells([&position.name]).cells([position.quantity]).cells(values.map(exact)).end()?;
         }
         Ok(())
     })?;
-    folder.write("risk.csv", |file| {
-        writeln!(file, "measure,value,error")?;
+    folder.write_csv("risk.csv", |csv| {
+        csv.header("measure value error")?;
         let risks = valuation.risk.iter();
         let risks =
             risks.flat_map(|it| [("value_at_risk", it.value_at_risk), ("expected_shortfall", it.expected_shortfall)]);
         for (name, Estimate { value, error }) in std::iter::once(("value", valuation.value())).chain(risks) {
-            writeln!(file, "{name},{value:?},{error:?}")?;
+            csv.row(&[&name, &exact(value), &exact(error)])?;
         }
         Ok(())
     })

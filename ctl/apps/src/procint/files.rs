@@ -14,59 +14,74 @@ use super::log::Log;
 use super::model::{HOUR_MS, Model};
 use super::report::{breach, duration};
 use super::results::{ActivityRow, Results, StepRow, activities};
-use crate::driver::output::{DOT_STYLE, Folder, Written, csv_cell, dot_text, iso_time};
+use crate::driver::output::{Csv, DOT_STYLE, Folder, Written, dot_text, iso_time};
 
 /// The most frequent edges, which are drawn.
 const DRAWN_MAX: usize = 30;
 
+pub(super) fn events(log: &Log, csv: &mut Csv<'_>) -> Written {
+    csv.header("case activity time")?;
+    for (case, event) in &log.events {
+        csv.row(&[&log.cases[*case as usize], &log.name(event.activity), &iso_time(event.time_ms)])?;
+    }
+    Ok(())
+}
+
 pub(super) fn save(log: &Log, model: &Model, results: &Results, folder: &Folder) -> CtlResult {
-    let name = |activity: u16| csv_cell(log.name(activity));
-    folder.write("activities.csv", |file| {
-        writeln!(file, "activity,events,first,latest,repeats,repeating_cases")?;
+    let name = |activity: u16| log.name(activity);
+    folder.write_csv("activities.csv", |csv| {
+        csv.header("activity events first latest repeats repeating_cases")?;
         for (activity, ActivityRow { events, first, last, repeats, repeating_cases }) in activities(&results.graph) {
-            writeln!(file, "{},{events},{first},{last},{repeats},{repeating_cases}", name(activity))?;
+            csv.row(&[&name(activity), &events, &first, &last, &repeats, &repeating_cases])?;
         }
         Ok(())
     })?;
-    folder.write("steps.csv", |file| {
-        writeln!(file, "from,to,count,repeats,mean_ms,min_ms,median_ms,p99_ms,max_ms")?;
+    folder.write_csv("steps.csv", |csv| {
+        csv.header("from to count repeats mean_ms min_ms median_ms p99_ms max_ms")?;
         for (&(from, to), row) in results.graph.range((OUTSIDE + 1, 0)..) {
             let (StepRow { count, repeats, min_ms, median_ms, p99_ms, max_ms, .. }, mean_ms) = (row, row.mean_ms());
-            let (from, to) = (name(from), name(to));
-            writeln!(file, "{from},{to},{count},{repeats},{mean_ms},{min_ms},{median_ms},{p99_ms},{max_ms}")?;
+            csv.row(&[&name(from), &name(to), count, repeats, &mean_ms, min_ms, median_ms, p99_ms, max_ms])?;
         }
         Ok(())
     })?;
-    folder.write("variants.csv", |file| {
-        writeln!(file, "variant,cases,activities")?;
+    folder.write_csv("variants.csv", |csv| {
+        csv.header("variant cases activities")?;
         for (number, (cases, activities)) in (1..).zip(&results.variants) {
-            let names = Vec::from_iter(activities.iter().map(|activity| log.name(*activity))).join(" > ");
-            writeln!(file, "{number},{cases},{}", csv_cell(&names))?;
+            let names = Vec::from_iter(activities.iter().map(|activity| name(*activity))).join(" > ");
+            csv.row(&[&number, cases, &names])?;
         }
         Ok(())
     })?;
-    folder.write("cases.csv", |file| {
-        writeln!(file, "case,variant,events,repeats,first_time,latest_time,latest_activity,is_open")?;
+    folder.write_csv("cases.csv", |csv| {
+        csv.header("case variant events repeats first_time latest_time latest_activity is_open")?;
         for (case, row) in log.cases.iter().zip(&results.cases) {
-            write!(file, "{},{},{},{},", csv_cell(case), row.variant + 1, row.events, row.repeats)?;
             let (first, last, is_open) = (iso_time(row.first_ms), iso_time(row.last_ms), !model.may_end(row.activity));
-            writeln!(file, "{first},{last},{},{is_open}", name(row.activity))?;
+            csv.row(&[
+                case,
+                &(row.variant + 1),
+                &row.events,
+                &row.repeats,
+                &first,
+                &last,
+                &name(row.activity),
+                &is_open,
+            ])?;
         }
         Ok(())
     })?;
-    folder.write("alerts.csv", |file| {
-        writeln!(file, "time,case,event,alert,from,to,waited_ms")?;
+    folder.write_csv("alerts.csv", |csv| {
+        csv.header("time case event alert from to waited_ms")?;
         for it in &results.alerts {
-            write!(file, "{},{},{},", iso_time(it.time_ms), csv_cell(&log.cases[it.case as usize]), it.event)?;
-            writeln!(file, "{},{},{},{}", breach(it.breach), name(it.from), name(it.to), it.waited_ms)?;
+            let (time, case) = (iso_time(it.time_ms), &log.cases[it.case as usize]);
+            csv.row(&[&time, case, &it.event, &breach(it.breach), &name(it.from), &name(it.to), &it.waited_ms])?;
         }
         Ok(())
     })?;
-    folder.write("model.csv", |file| {
-        writeln!(file, "from,to,hours")?;
+    folder.write_csv("model.csv", |csv| {
+        csv.header("from to hours")?;
         for (&(from, to), &limit_ms) in &model.0 {
             let hours = (limit_ms != UNLIMITED).then(|| (limit_ms as f64 / HOUR_MS as f64).to_string());
-            writeln!(file, "{},{},{}", name(from), name(to), hours.unwrap_or_default())?;
+            csv.row(&[&name(from), &name(to), &hours.unwrap_or_default()])?;
         }
         Ok(())
     })?;

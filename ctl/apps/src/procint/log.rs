@@ -4,15 +4,38 @@ use std::path::Path;
 
 use ringfleet_app_actors::procint::ACTIVITIES;
 use ringfleet_app_actors::procint::case::CaseEvent;
-use ringfleet_commands::out::{self, escape_controls, thousands};
-use ringfleet_config::error::{CtlError, CtlResult};
-use ringfleet_records::read::{Input, Sniffed};
+use ringfleet_commands::files::count;
+use ringfleet_commands::out::thousands;
+use ringfleet_config::error::CtlResult;
+use ringfleet_records::names::{self, alike};
+use ringfleet_records::read::Sniffed;
 
 use super::xes;
-use crate::driver::dialect::{self, Dialect, Names, advised, milliseconds};
+use crate::driver::dialect::{self, Dialect, Field, Names, advised, milliseconds, warn_of_twins};
+use crate::driver::input::Table;
+use crate::driver::output::iso_time;
+use crate::driver::reading::Reading;
+use crate::driver::source::Source;
 
 /// The log is sorted in memory, so a longer one is refused.
-const EVENTS_MAX: usize = 1 << 22;
+pub(super) const EVENTS_MAX: usize = 1 << 22;
+
+/// The first three are required. pm4py and ProM keep the keys of XES as the names of columns.
+const FIELDS: [Field; 4] = [
+    ("case", &["case:concept:name", "case id"]),
+    ("activity", &["concept:name", "activity name"]),
+    ("time", &["time:timestamp", "timestamp", "complete timestamp"]),
+    ("lifecycle", &["lifecycle:transition"]),
+];
+pub(super) const LIFECYCLE: &str = "a transition other than `complete` joins the activity, as in `Review+start`";
+
+/// The activity of an event with this transition of its lifecycle.
+pub(super) fn classified(name: &str, transition: &str) -> String {
+    match (name.trim(), transition.trim()) {
+        (name, transition) if transition.is_empty() || transition.eq_ignore_ascii_case("complete") => name.to_owned(),
+        (name, transition) => format!("{name}+{transition}"),
+    }
+}
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Log {
@@ -22,45 +45,88 @@ pub(super) struct Log {
     pub cases: Vec<String>,
     /// With the keys of their cases.
     pub events: Vec<(u64, CaseEvent)>,
+    /// The nanoseconds that each event has beyond its millisecond, until they are sorted.
+    rests: Vec<u32>,
 }
 
 impl Log {
     pub(super) fn new() -> Self {
         let mut activities = Names::default();
         activities.number("");
-        Self { activities, cases: Vec::new(), events: Vec::new() }
+        Self { activities, cases: Vec::new(), events: Vec::new(), rests: Vec::new() }
     }
 
-    /// Reads XES or rows, and sorts the events.
+    /// Reads XES or rows, sorts the events, and says how.
     pub(super) fn read(path: &Path, dialect: &Dialect) -> CtlResult<Self> {
-        let name = path.display().to_string();
-        let refused = |cause: &str| CtlError::usage(format!("reading {name}"), escape_controls(cause));
-        let sniffed = Input::open(path).and_then(|input| input.sniff(&dialect.options));
-        let mut log = match sniffed.map_err(|error| refused(&advised(&error)))? {
-            Sniffed::Xml(_) if !dialect.columns.is_empty() => return Err(refused("--column does not apply to XES")),
-            Sniffed::Xml(text) => xes::read(text, dialect.time_format.as_deref()).map_err(|cause| refused(&cause))?,
-            Sniffed::Other(input) => Self::of_rows(input, &name, dialect)?,
+        let source = Source::open(path)?;
+        let sniffed = source.input()?.sniff(&dialect.options).map_err(|error| source.error(advised(&error)))?;
+        let Sniffed::Xml(text, encoding) = sniffed else {
+            let mut table = dialect.table(&source, &FIELDS, 3, &[], Some(2))?;
+            let mut log = Self::of_rows(&mut table, dialect)?;
+            log.complete(&mut table.reading).map_err(|cause| source.error(cause))?;
+            warn_of_twins(&log.cases, "cases", &mut table.reading);
+            table.report();
+            return Ok(log);
         };
-        if log.events.is_empty() {
-            return Err(refused("no events in it"));
+        let uses_lifecycle = dialect.chosen("lifecycle") != Some("");
+        if dialect.columns.iter().any(|flag| flag != "lifecycle=") {
+            return Err(source.error("--column does not apply to XES, except for --column lifecycle="));
         }
-        if let unordered @ 1.. = log.sort() {
-            let what = "events that are earlier than the one before them in their case are sorted by time";
-            out::say(escape_controls(&format!("warning: {name}: {what}; there are {}", thousands(unordered))));
+        let mut reading = Reading::new(&source.name);
+        if let Some(encoding) = encoding {
+            reading.note("encoding", format_args!("{encoding}, as it declares"));
         }
+        let read = xes::read(text, dialect.time_format.as_deref(), uses_lifecycle, &mut reading);
+        let mut log = read.map_err(|cause| source.error(cause))?;
+        log.complete(&mut reading).map_err(|cause| source.error(cause))?;
+        reading.print(format_args!(
+            "{} in {} of XES",
+            count(log.events.len() as u64, "event"),
+            count(log.cases.len() as u64, "trace")
+        ));
         Ok(log)
     }
 
-    fn of_rows(input: Input, name: &str, dialect: &Dialect) -> CtlResult<Self> {
-        let mut table = dialect.table(input, name, &["case", "activity", "time"], 3)?;
-        let (mut log, mut cases) = (Self::new(), Names::default());
+    fn of_rows(table: &mut Table, dialect: &Dialect) -> CtlResult<Self> {
+        let (mut log, mut cases, has_times) = (Self::new(), Names::default(), dialect.chosen("time") != Some(""));
         while table.advance()? {
-            let case = cases.number(&dialect::name(&table, 0, "case")?);
-            let (activity, time) = (dialect::name(&table, 1, "activity")?, dialect.time(&table, 2, "time")?);
-            log.push(case.into(), activity.trim(), time.nanos).map_err(|cause| table.row_error(cause))?;
+            let case = cases.number(&dialect::name(table, 0, "case")?);
+            let activity = dialect::name(table, 1, "activity")?;
+            let nanos = if has_times { table.time(2)?.nanos } else { 0 };
+            let transition = table.reader.integer_text(3).map_err(|error| table.error(advised(&error)))?;
+            log.push(case.into(), &classified(&activity, &transition), nanos)
+                .map_err(|cause| table.row_error(cause))?;
+        }
+        if table.source(3).is_some() {
+            table.reading.note("lifecycle", LIFECYCLE);
+        } else if dialect.chosen("lifecycle").is_none() {
+            let hints = ["transition", "event type", "status", "state"];
+            let unused =
+                Vec::from_iter(table.unused().into_iter().filter(|name| hints.iter().any(|it| alike(it, name))));
+            if !unused.is_empty() {
+                let advice = "has `start` and `complete`, name it with --column lifecycle=COLUMN";
+                table.reading.warn(format_args!("every row counts as completed; if {} {advice}", names::list(&unused)));
+            }
+        }
+        if !has_times {
+            table.reading.note("order", "that of the file, by --column time=; all waits are 0");
         }
         log.cases = cases.list;
         Ok(log)
+    }
+
+    fn complete(&mut self, reading: &mut Reading) -> Result<(), &'static str> {
+        if let unordered @ 1.. = self.sort() {
+            let what = "events that are earlier than the one before them in their case are sorted by time";
+            reading.warn(format_args!("{what}; there are {}", thousands(unordered)));
+        }
+        let (first, last) = self.events.first().zip(self.events.last()).ok_or("no events in it")?;
+        if first.1.time_ms != 0 || last.1.time_ms != 0 {
+            let (first, last) = (iso_time(first.1.time_ms), iso_time(last.1.time_ms));
+            reading.note("period", format_args!("{first} to {last}; a time without an offset is UTC"));
+        }
+        warn_of_twins(&self.activities.list, "activities", reading);
+        Ok(())
     }
 
     /// The number of an activity, which may be new.
@@ -76,15 +142,19 @@ impl Log {
         }
         let event = CaseEvent { time_ms: milliseconds(nanos)?, activity: self.activity(activity)? };
         self.events.push((case, event));
+        self.rests.push(nanos.rem_euclid(1_000_000) as u32);
         Ok(())
     }
 
-    /// Sorts by time; events of the same time keep their order. Returns how many were earlier than their predecessor in their case.
+    /// Sorts by time, once; events of the same time keep their order. Returns how many were earlier than their predecessor in their case.
     pub(super) fn sort(&mut self) -> u64 {
-        let mut latest = vec![i64::MIN; self.cases.len()];
-        let mut is_earlier = |case: u64, time_ms: i64| time_ms < std::mem::replace(&mut latest[case as usize], time_ms);
-        let unordered = self.events.iter().filter(|(case, event)| is_earlier(*case, event.time_ms)).count();
-        self.events.sort_by_key(|(_, event)| event.time_ms);
+        let timed =
+            self.events.drain(..).zip(self.rests.drain(..)).map(|(event, rest)| ((event.1.time_ms, rest), event));
+        let (mut timed, mut latest) = (Vec::from_iter(timed), vec![(i64::MIN, 0); self.cases.len()]);
+        let mut is_earlier = |case: u64, time| time < std::mem::replace(&mut latest[case as usize], time);
+        let unordered = timed.iter().filter(|(time, (case, _))| is_earlier(*case, *time)).count();
+        timed.sort_by_key(|(time, _)| *time);
+        self.events.extend(timed.into_iter().map(|(_, event)| event));
         unordered as u64
     }
 

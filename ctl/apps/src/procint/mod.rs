@@ -30,7 +30,7 @@ use crate::driver::checks::Checks;
 use crate::driver::dialect::Dialect;
 use crate::driver::feed::{Feed, difference, hashed_sets};
 use crate::driver::input::decimal_mark;
-use crate::driver::output::Folder;
+use crate::driver::output::{Csv, Folder, Written};
 use crate::driver::stream::flush;
 use crate::driver::subscriber::Subscriber;
 use crate::driver::{Application, Stage};
@@ -41,7 +41,7 @@ pub(crate) struct ProcintArgs {
     /// procint: The allowed steps, with the columns `from`, `to` and `hours` [default: learnt from the first half of --input].
     #[arg(long, value_name = "FILE")]
     model: Option<PathBuf>,
-    /// procint: Take `case`, `activity` or `time` from a column with another name.
+    /// procint: Take `case`, `activity`, `time` or `lifecycle` from a column with another name, or with `FIELD=` from none.
     #[arg(long, value_name = "FIELD=COLUMN")]
     column: Vec<String>,
     /// procint: The form of times other than ISO 8601, such as `%d/%m/%Y %H:%M`.
@@ -121,6 +121,10 @@ impl Application for Procint {
 
     fn units(&self) -> u64 {
         self.log.events.len() as u64
+    }
+
+    fn write_input(&mut self, csv: &mut Csv<'_>) -> Written {
+        files::events(&self.log, csv)
     }
 
     async fn run(self, stage: &Stage<'_>) -> CtlResult<Streamed> {

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use ringfleet_app_actors::procint::case::{FORBIDDEN, Onward, UNLIMITED};
 use ringfleet_app_actors::procint::{ACTIVITIES, OUTSIDE};
-use ringfleet_commands::out::{self, escape_controls};
 use ringfleet_config::error::CtlResult;
 use ringfleet_records::names;
 use ringfleet_records::read::{Column, Input, Options};
@@ -32,21 +31,22 @@ impl Model {
     /// Activities that only the model has are added to the log's.
     pub(super) fn open(path: &Path, options: &Options, log: &mut Log) -> CtlResult<Self> {
         let known = log.activities.list.len();
-        let model = Self::read(Table::open(path, &columns(), options)?, log)?;
+        let mut table = Table::open(path, &columns(), options)?;
+        let model = Self::read(&mut table, log)?;
         if let unused @ [_, ..] = &log.activities.list[known..] {
-            let warning = format!("warning: {}: no event has the activity {}", path.display(), names::list(unused));
-            out::say(escape_controls(&warning));
+            table.reading.warn(format_args!("no event has the activity {}", names::list(unused)));
         }
+        table.report();
         Ok(model)
     }
 
     /// The model of the built-in log.
     pub(super) fn built_in(log: &mut Log) -> CtlResult<Self> {
         let input = Input::from_reader(&include_bytes!("model.csv")[..]);
-        Self::read(Table::new(input, "the built-in model", &columns(), &Options::default())?, log)
+        Self::read(&mut Table::new(input, "the built-in model", &columns(), &Options::default())?, log)
     }
 
-    fn read(mut table: Table, log: &mut Log) -> CtlResult<Self> {
+    fn read(table: &mut Table, log: &mut Log) -> CtlResult<Self> {
         let mut model = Self::default();
         while table.advance()? {
             let mut activity = |column| {

@@ -13,6 +13,7 @@ use super::results::{ActivityRow, Results, activities};
 use super::{generate, serial, xes};
 use crate::driver::dialect::Dialect;
 use crate::driver::input::with_file;
+use crate::driver::reading::{Reading, assert_said};
 
 const ROWS: &str = "case,activity,time\n7,Open,2026-03-02T09:00:00Z\n7,R&D+start,2026-03-02T10:00:00Z\n\
                     8,Open,2026-03-02T09:30:00Z\n";
@@ -127,12 +128,49 @@ fn xes_and_saved_rows_give_the_same_log() {
     assert_eq!(read(ROWS.replace('-', "/").replace('T', " "), &Dialect::default()), clean);
 
     let saved =
-        ROWS.replace("2026-03-02T", "2.3.2026 ").replace(":00Z", "").replace("case", "Case ID").replace(',', ";");
+        ROWS.replace("2026-03-02T", "2/3/2026 ").replace(":00Z", "").replace("case", "Ticket").replace(',', ";");
     let error = |dialect| read(&saved, &dialect).expect_err("it needs flags");
     assert!(error(Dialect::default()).ends_with("name another with --column FIELD=COLUMN"));
-    let named = || Dialect { columns: vec!["case=case_id".to_owned()], ..Dialect::default() };
-    assert!(error(named()).contains("line 2, column `time`: `2.3.2026 09:00` is not a date or time"));
-    assert_eq!(read(&saved, &Dialect { time_format: Some("%d.%m.%Y %H:%M".to_owned()), ..named() }), clean);
+    let named = || Dialect { columns: vec!["case=ticket".to_owned()], ..Dialect::default() };
+    assert!(error(named()).starts_with("line 2: `2/3/2026 09:00` may be '%m/%d/%Y %H:%M' or '%d/%m/%Y %H:%M'"));
+    assert_eq!(read(&saved, &Dialect { time_format: Some("%d/%m/%Y %H:%M".to_owned()), ..named() }), clean);
+}
+
+fn order(log: Result<Log, String>) -> Vec<String> {
+    let log = log.expect("a log");
+    log.events.iter().map(|(_, event)| log.name(event.activity).to_owned()).collect()
+}
+
+#[test]
+fn what_a_log_declares_is_honoured() {
+    let pm4py = "concept:name,time:timestamp,lifecycle:transition,case:concept:name,org:resource\n\
+                 Open,2026-03-02T09:00Z,complete,7,a\nR&D,2026-03-02T10:00Z,start,7,a\nOpen,2026-03-02T09:30Z,,8,b\n";
+    let clean = read(ROWS, &Dialect::default());
+    assert_eq!(read(pm4py, &Dialect::default()), clean);
+    assert_said(&["case=`case:concept:name`", "lifecycle=`lifecycle:transition`", "unused     `org:resource`"], 0);
+    let without = Dialect { columns: vec!["lifecycle=".to_owned()], ..Dialect::default() };
+    for text in [pm4py, XES] {
+        assert_eq!(order(read(text, &without)), ["Open", "Open", "R&D"]);
+    }
+
+    let latin = Vec::from_iter(XES.replace("UTF-8", "ISO-8859-1").replace("Open", "Prüfen").chars().map(|c| c as u8));
+    assert_eq!(order(read(&latin, &Dialect::default()))[0], "Prüfen");
+    assert_said(&["ISO-8859-1, as it declares", "1 of the traces"], 0);
+    let options = Options { encoding: Some("windows-1251".to_owned()), ..Options::default() };
+    assert_eq!(order(read(&latin, &Dialect { options, ..Dialect::default() }))[0], "Prьfen");
+}
+
+#[test]
+fn events_are_ordered_by_all_digits_of_their_times_or_by_the_file() {
+    let close = "case,activity,time\n1,B,2026-01-01 09:00:00.000900\n1,A,2026-01-01 09:00:00.000100\n";
+    assert_eq!(order(read(close, &Dialect::default())), ["A", "B"]);
+    assert_eq!(order(read(XES.replace("time:timestamp", "time"), &Dialect::default())), ["Open", "R&D+start", "Open"]);
+    assert_said(&["no event has a `time:timestamp`", "unused     `time`"], 1);
+    assert_eq!(
+        order(read(XES.replacen("time:timestamp", "time", 1), &Dialect::default())),
+        ["Open", "Open", "R&D+start"]
+    );
+    assert_said(&["1 of the events have no `time:timestamp`"], 1);
 }
 
 #[test]
@@ -148,7 +186,7 @@ fn a_wrong_log_or_model_is_named_with_its_line() {
         ("case,activity,time\n".to_owned(), "no events in it"),
         (XES.replace("</log>", ""), "line 14: it ends before `</log>`"),
         (XES.replace("log", "html"), "line 2: it is XML, but not XES"),
-        (XES.replace("time:timestamp", "time"), "line 6: the event that ends here has no `time:timestamp`"),
+        (XES.replace("concept:name", "name"), "line 6: the event that ends here has no `concept:name`"),
         (XES.replace("&amp;", "&outside;"), "line 7: "),
         (XES.replace("<trace/>", "<event/>"), "line 11: an event outside a trace"),
         (XES.replace("<trace/>", &"<a>".repeat(99)), "line 11: elements nest more than 64 deep"),
@@ -175,7 +213,7 @@ fn damaged_xes_is_refused_or_gives_events_with_cases() {
             let at = usize::from(u16::from_be_bytes([*high, *low])) % bytes.len();
             bytes[at] = *byte;
         }
-        let Ok(log) = xes::read(&bytes[..], None) else { return };
+        let Ok(log) = xes::read(&bytes[..], None, true, &mut Reading::new("log")) else { return };
         assert!(log.events.iter().all(|(case, it)| (*case as usize) < log.cases.len() && it.activity != 0), "{log:?}");
     });
 }

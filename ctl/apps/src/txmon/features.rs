@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use ringfleet_actors::txmon::ledger::{Kind, Transaction};
 use ringfleet_actors::txmon::v2::rules::FEATURES;
 use ringfleet_actors::txmon::{DAY_MS, RECENT};
+use ringfleet_records::CsvWriter;
 
 use super::ledger::{Entry, name};
 
@@ -83,12 +84,13 @@ pub(super) fn payees(all: &[Numbered]) -> usize {
 
 /// Writes CSV: for each purchase and transfer its number, its features and its label. A missing value is empty.
 pub(super) fn write(ledger: &[Entry], to: &mut impl Write) -> io::Result<()> {
-    writeln!(to, "seq,{},label", FEATURES.join(","))?;
+    let mut csv = CsvWriter::new(&mut *to);
+    csv.cells(["seq"]).cells(FEATURES).row(&[&"label"])?;
     let mut habits: BTreeMap<u32, Habits> = BTreeMap::new();
     for (seq, entry) in (1..).zip(ledger) {
         if let Some(features) = habits.entry(entry.transaction.account()).or_default().add(seq, entry) {
             let cells = features.map(|value| if value.is_nan() { String::new() } else { value.to_string() });
-            writeln!(to, "{seq},{},{}", cells.join(","), entry.label.map_or("", name))?;
+            csv.cells([seq]).cells(cells).row(&[&entry.label.map_or("", name)])?;
         }
     }
     to.flush()

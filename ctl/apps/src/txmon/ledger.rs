@@ -63,10 +63,22 @@ pub(super) struct Policy {
     pub versions: (u32, u32),
 }
 
+/// The names of the accounts by their numbers. There are none if the file's own numbers are used.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Accounts(pub Vec<String>);
+
+impl Accounts {
+    /// As the user's file has it.
+    pub(super) fn name(&self, account: u32) -> String {
+        self.0.get(account as usize).cloned().unwrap_or_else(|| account.to_string())
+    }
+}
+
 /// A ledger, and what judges it.
 #[derive(Clone, Debug)]
 pub(super) struct Scenario {
     pub ledger: Vec<Entry>,
+    pub accounts: Accounts,
     /// Before and after the switch.
     pub policies: [Policy; 2],
 }

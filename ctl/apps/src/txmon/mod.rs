@@ -27,11 +27,14 @@ use ringfleet_actors::txmon::v2::account::Account;
 use ringfleet_actors::txmon::v2::case::{ALERTS, Case, RuleAlert};
 use ringfleet_commands::out;
 use ringfleet_config::error::{CtlError, CtlResult};
+use ringfleet_records::read::Options;
 
-use self::ledger::{Entry, Scenario};
+use self::ledger::{Accounts, Entry, Scenario};
 use self::results::{AlertRow, Results};
 use crate::driver::ask::{ask_all, ask_each};
 use crate::driver::checks::Checks;
+use crate::driver::dialect::Dialect;
+use crate::driver::output::{Csv, Written};
 use crate::driver::subscriber::Subscriber;
 use crate::driver::{Application, Stage};
 
@@ -44,6 +47,12 @@ pub(crate) struct TxmonArgs {
     /// txmon: the XGBoost, LightGBM or safetensors model to switch to half-way [default: a larger one, built in].
     #[arg(long, value_name = "FILE")]
     model: Option<PathBuf>,
+    /// txmon: take a field of the ledger from a column with another name.
+    #[arg(long, value_name = "FIELD=COLUMN")]
+    column: Vec<String>,
+    /// txmon: the encoding of the ledger.
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<String>,
     /// txmon: the seed of the built-in ledger [default: 2026].
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
@@ -66,12 +75,17 @@ impl Txmon {
     /// Reads the files, or takes what is built in. `None` if the features were saved instead.
     pub(crate) fn open(input: Option<&Path>, args: &TxmonArgs) -> CtlResult<Option<Self>> {
         let policies = read::policies(args.rules.as_deref(), args.model.as_deref())?;
-        let ledger = match (input, args.seed) {
+        let options = Options { encoding: args.encoding.clone(), ..Options::default() };
+        let dialect = Dialect { columns: args.column.clone(), time_format: None, options };
+        let (ledger, accounts) = match (input, args.seed) {
             (Some(_), Some(_)) => return Err(CtlError::usage("reading the command line", "--input excludes --seed")),
-            (Some(path), None) => read::ledger(path)?,
-            (None, seed) => generate::ledger(Model { seed: seed.unwrap_or(Model::BUILT_IN.seed), ..Model::BUILT_IN }),
+            (Some(path), None) => read::ledger(path, &dialect)?,
+            (None, seed) => {
+                let model = Model { seed: seed.unwrap_or(Model::BUILT_IN.seed), ..Model::BUILT_IN };
+                (generate::ledger(model), Accounts::default())
+            }
         };
-        let Some(path) = &args.save_features else { return Ok(Some(Self(Scenario { ledger, policies }))) };
+        let Some(path) = &args.save_features else { return Ok(Some(Self(Scenario { ledger, accounts, policies }))) };
         let written = File::create(path).and_then(|file| features::write(&ledger, &mut BufWriter::new(file)));
         written.map(|()| None).map_err(|error| CtlError::failed(format!("writing {}", path.display()), error))
     }
@@ -85,6 +99,17 @@ impl Application for Txmon {
 
     fn units(&self) -> u64 {
         self.0.ledger.len() as u64
+    }
+
+    fn write_input(&mut self, csv: &mut Csv<'_>) -> Written {
+        csv.header("time_ms kind payer payee cents label")?;
+        for Entry { transaction: it, label, .. } in &self.0.ledger {
+            let [payer, payee] = [it.payer, it.payee].map(|account| self.0.accounts.name(account));
+            let (kind, label) = (format!("{:?}", it.kind).to_lowercase(), label.map_or("", ledger::name));
+            let payer = if kind == "deposit" { "" } else { &payer };
+            csv.row(&[&it.time_ms, &kind, &payer, &payee, &it.cents, &label])?;
+        }
+        Ok(())
     }
 
     async fn run(mut self, stage: &Stage<'_>) -> CtlResult<Streamed> {

@@ -9,7 +9,7 @@ use ringfleet_config::error::CtlResult;
 use ringfleet_gateway::console::Page;
 use serde_json::{Value, json};
 
-use super::ledger::Entry;
+use super::ledger::{Accounts, Entry};
 use super::{Txmon, run};
 use crate::driver::{Served, Stage};
 
@@ -21,6 +21,7 @@ impl Served for Txmon {
 
     fn page(&self) -> CtlResult<Page> {
         let (ledger, rules) = (self.0.ledger.clone(), thresholds(&self.0.policies[1].rules));
+        let accounts = self.0.accounts.clone();
         let mut of_account = BTreeMap::<u32, Vec<u32>>::new();
         for (seq, Entry { transaction, .. }) in (1..).zip(&ledger) {
             of_account.entry(transaction.payee).or_default().push(seq);
@@ -29,13 +30,14 @@ impl Served for Txmon {
             }
         }
         Ok(Page::new("txmon", move |path| match Vec::from_iter(path.split('/'))[..] {
+            ["accounts"] => Some(json!(accounts.0)),
             ["rules"] => Some(rules.clone()),
             ["transactions", account, first, last] => {
                 let (first, last): (u32, u32) = (first.parse().ok()?, last.parse().ok()?);
                 let all = of_account.get(&account.parse::<u32>().ok()?)?;
                 let within = Vec::from_iter(all.iter().filter(|seq| (first..=last).contains(*seq)));
                 let shown = &within[within.len().saturating_sub(TRANSACTIONS_MAX)..];
-                Some(shown.iter().map(|seq| transaction(**seq, &ledger[**seq as usize - 1])).collect())
+                Some(shown.iter().map(|seq| transaction(**seq, &ledger[**seq as usize - 1], &accounts)).collect())
             }
             _ => None,
         }))
@@ -60,8 +62,10 @@ fn thresholds(rules: &Rules) -> Value {
     row
 }
 
-fn transaction(seq: u32, entry: &Entry) -> Value {
+fn transaction(seq: u32, entry: &Entry, accounts: &Accounts) -> Value {
     let it = entry.transaction;
     let kind = format!("{:?}", it.kind).to_lowercase();
-    json!({ "seq": seq, "time_ms": it.time_ms, "kind": kind, "payer": it.payer, "payee": it.payee, "cents": it.cents })
+    let [payer, payee] =
+        [it.payer, it.payee].map(|account| accounts.0.get(account as usize).map_or(json!(account), |name| json!(name)));
+    json!({ "seq": seq, "time_ms": it.time_ms, "kind": kind, "payer": payer, "payee": payee, "cents": it.cents })
 }

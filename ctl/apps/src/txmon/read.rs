@@ -4,21 +4,28 @@ use std::ops::Range;
 use std::path::Path;
 
 use ringfleet_actor::{FieldType, Plain};
-use ringfleet_actors::txmon::ledger::{LedgerProblem, Transaction};
+use ringfleet_actors::txmon::ledger::{Kind, LedgerProblem, Transaction};
 use ringfleet_actors::txmon::v2::rules::{DEFAULT_RULES, FEATURES, Rules};
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_demo_data::{TXMON_MODELS, TXMON_RULES};
-use ringfleet_records::Error;
 use ringfleet_records::read::{Column, Input, Options, Reader};
+use ringfleet_records::{Error, excerpt};
 use ringfleet_tables::{ModelOptions, import_model};
 
-use super::ledger::{Entry, Policy, RULE_NAMES, country};
+use super::ledger::{Accounts, Entry, Policy, RULE_NAMES, country};
+use crate::driver::dialect::{self, Dialect, Field, Names, advised};
 use crate::driver::input::Table;
+use crate::driver::output::iso_time;
+use crate::driver::source::Source;
 
 /// The ledger is held in memory, so a longer one is refused.
 const TRANSACTIONS_MAX: usize = 1 << 26;
 /// Unix seconds from 2001 to 2286. As milliseconds they would all fall into early 1970.
 const LIKE_SECONDS: Range<u64> = 1_000_000_000..10_000_000_000;
+
+/// The first five are required.
+const FIELDS: [Field; 7] =
+    [("time_ms", &[]), ("kind", &[]), ("payer", &[]), ("payee", &[]), ("cents", &[]), ("label", &[]), ("country", &[])];
 
 /// The default rules with the first built-in model, and what replaces them.
 pub(super) fn policies(rules_file: Option<&Path>, model_file: Option<&Path>) -> CtlResult<[Policy; 2]> {
@@ -58,18 +65,38 @@ fn rules(path: Option<&Path>) -> CtlResult<Rules> {
     if table.advance()? {
         return Err(table.row_error("a second row of thresholds; expected one"));
     }
+    if path.is_some() {
+        table.report();
+    }
     Ok(Rules::from_bytes(&bytes).expect("all fields are 32-bit numbers"))
 }
 
-/// Reads a ledger. The first wrong row ends it.
-pub(super) fn ledger(path: &Path) -> CtlResult<Vec<Entry>> {
-    let mut columns = Vec::from(["time_ms", "kind", "payer", "payee", "cents"].map(Column::required));
-    columns.extend(["label", "country"].map(Column::optional));
-    let mut table = Table::open(path, &columns, &Options::default())?;
-    let (mut ledger, mut first_place) = (Vec::<Entry>::new(), None);
+/// Reads a ledger, and says how. The first wrong row ends it.
+pub(super) fn ledger(path: &Path, dialect: &Dialect) -> CtlResult<(Vec<Entry>, Accounts)> {
+    let mut table = dialect.table(&Source::open(path)?, &FIELDS, 5, &[], None)?;
+    let (mut ledger, mut first_place, mut names) = (Vec::<Entry>::new(), None, Names::default());
+    // For each name, the number that it spells. The first stands for the payer of a deposit.
+    let mut numbers = vec![Some(names.number("-"))];
     while table.advance()? {
-        let values = values(&table.reader).map_err(|error| table.error(error))?;
-        let entry = entry(&values).map_err(|cause| table.row_error(explain(&cause)))?;
+        let mut values = values(&table.reader).map_err(|error| table.error(advised(&error)))?;
+        for (column, field) in [(2, "payer"), (3, "payee")] {
+            if matches!(values[column].as_str(), "" | "-") || column == 2 && values[1] == "deposit" {
+                continue;
+            }
+            let name = dialect::name(&table, column, field)?;
+            let whole = name.strip_suffix(".0").filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
+            let account = names.number(whole.unwrap_or(name.trim()));
+            if account as usize == numbers.len() {
+                numbers.push(values[column].parse().ok());
+            }
+            values[column] = account.to_string();
+        }
+        let entry = entry(&values).map_err(|cause| match cause {
+            LedgerProblem::Itself { account } => {
+                table.row_error(format_args!("account {} pays itself", excerpt(&names.list[account as usize])))
+            }
+            cause => table.row_error(explain(&cause)),
+        })?;
         if ledger.last().is_some_and(|before| before.transaction.time_ms > entry.transaction.time_ms) {
             return Err(table.row_error(LedgerProblem::Order));
         }
@@ -86,7 +113,27 @@ pub(super) fn ledger(path: &Path) -> CtlResult<Vec<Entry>> {
             table.error(format_args!("{place}: time_ms is {first}, which looks like seconds; multiply by 1000"))
         );
     }
-    Ok(ledger)
+    let accounts = match numbers.into_iter().collect::<Option<Vec<u32>>>() {
+        Some(numbers) => {
+            for Entry { transaction: it, .. } in &mut ledger {
+                (it.payer, it.payee) = (numbers[it.payer as usize], numbers[it.payee as usize]);
+                if it.payer == it.payee && it.kind != Kind::Deposit {
+                    return Err(table.error(LedgerProblem::Itself { account: it.payer }));
+                }
+            }
+            table.reading.note("accounts", "numbers");
+            Accounts::default()
+        }
+        None => {
+            table.reading.note("accounts", "names, because not all are 32-bit numbers");
+            dialect::warn_of_twins(&names.list, "accounts", &mut table.reading);
+            Accounts(names.list)
+        }
+    };
+    let [first, last] = [0, ledger.len() - 1].map(|at| iso_time(ledger[at].transaction.time_ms as i64));
+    table.reading.note("period", format_args!("{first} to {last}; amounts are cents"));
+    table.report();
+    Ok((ledger, accounts))
 }
 
 fn entry([time, kind, payer, payee, cents, label, place]: &[String; 7]) -> Result<Entry, LedgerProblem> {
@@ -107,7 +154,8 @@ fn explain(problem: &LedgerProblem) -> String {
                 "time_ms" => "whole Unix milliseconds or an ISO 8601 time",
                 "kind" => "purchase, transfer, salary or deposit",
                 "label" => "velocity, structuring, round_trip, amount, geography, fan_in, fan_out, model or nothing",
-                "payer" | "payee" | "cents" => "a positive 32-bit number without separators",
+                "payer" | "payee" => "a number or a name",
+                "cents" => "a positive 32-bit number without separators",
                 _ => return problem.to_string(),
             };
             format!("{problem}; expected {expected}")
@@ -122,8 +170,18 @@ fn values(reader: &Reader) -> Result<[String; 7], Error> {
     let word = |column| reader.text(column).map(|text| text.to_lowercase());
     let (kind, payer) = (word(1)?, integer(2)?);
     let payer = if payer.is_empty() && kind == "deposit" { "-".to_owned() } else { payer };
+    // The column may have another name, and with it another unit or none.
+    let time = reader.time(0, None).ok().flatten().map(|moment| moment.nanos.div_euclid(1_000_000).to_string());
     // An unreadable country is an unknown one: the column may be there for another purpose.
-    Ok([integer(0)?, kind, payer, integer(3)?, integer(4)?, word(5)?, word(6).unwrap_or_default()])
+    Ok([
+        time.map_or_else(|| integer(0), Ok)?,
+        kind,
+        payer,
+        integer(3)?,
+        integer(4)?,
+        word(5)?,
+        word(6).unwrap_or_default(),
+    ])
 }
 
 #[cfg(test)]
@@ -135,6 +193,25 @@ mod tests {
 
     const CLEAN: &str = "time_ms,kind,payer,payee,cents,label\n1767604153000,purchase,1,2,420,\n\
                          1767604160000,deposit,-,3,975000,structuring\n";
+
+    fn ledger(path: &Path) -> CtlResult<Vec<Entry>> {
+        Ok(super::ledger(path, &Dialect::default())?.0)
+    }
+
+    #[test]
+    fn accounts_that_are_no_small_numbers_keep_their_names() {
+        let text = CLEAN.replace(",1,2,", ",DE89 3704,4111111111111111,").replace(",3,", ",4111111111111111.0,");
+        let (entries, accounts) = with_file(&text, |path| super::ledger(path, &Dialect::default())).expect("a ledger");
+        let names =
+            entries.iter().flat_map(|it| [it.transaction.payer, it.transaction.payee].map(|it| accounts.name(it)));
+        assert_eq!(Vec::from_iter(names), ["DE89 3704", "4111111111111111", "-", "4111111111111111"]);
+        assert_eq!(entries[0].transaction.payee, entries[1].transaction.payee);
+        crate::driver::reading::assert_said(&["names, because not all", "2026-01-05T09:09:13Z to"], 0);
+        let rounded = with_file(text.replace("4111111111111111.0", "4.11111E+15"), ledger).expect_err("lost digits");
+        assert!(rounded.starts_with("line 3: the payee `4.11111E+15` looks like a number that"), "{rounded}");
+        let numbered = with_file(CLEAN.replace(",1,2,", ",90,007,"), ledger).expect("a ledger");
+        assert_eq!((numbered[0].transaction.payer, numbered[0].transaction.payee), (90, 7));
+    }
 
     #[test]
     fn a_saved_ledger_gives_the_clean_transactions_or_names_its_fault() {

@@ -7,8 +7,9 @@ use ringfleet_actors::txmon::account::AccountReport;
 use ringfleet_actors::txmon::v2::rules::Rule;
 use ringfleet_commands::out::{Table, thousands};
 
-use super::ledger::{Entry, RULE_NAMES, Scenario, name};
+use super::ledger::{Accounts, Entry, RULE_NAMES, Scenario, name};
 use super::results::{AlertRow, Results};
+use crate::driver::output::brief;
 
 /// Cases that are printed.
 const TOP: usize = 5;
@@ -20,8 +21,8 @@ pub(super) fn text(results: &Results, scenario: &Scenario) -> String {
          {} accounts, {} payments, {} deposits, all balances together {}\n\n",
         thousands(scenario.switch_at() as u64),
         by_rule(&results.alerts, scenario),
-        latest(&results.alerts),
-        cases(&results.alerts),
+        latest(&results.alerts, &scenario.accounts),
+        cases(&results.alerts, &scenario.accounts),
         thousands(results.accounts.len() as u64),
         total(|account| account.paid),
         total(|account| account.deposits),
@@ -52,13 +53,13 @@ fn by_rule(alerts: &[AlertRow], scenario: &Scenario) -> String {
     table.render()
 }
 
-fn latest(alerts: &[AlertRow]) -> String {
+fn latest(alerts: &[AlertRow], accounts: &Accounts) -> String {
     let mut table = Table::new(&["RULE", "ACCOUNT", "FIRST", "LAST", "COUNT", "AMOUNT", "SCORE", "RULES", "MODEL"]);
     for alert in RULE_NAMES.iter().filter_map(|(rule, _)| alerts.iter().rfind(|alert| alert.rule == *rule)) {
         let score = f32::from_bits(alert.score_bits);
         table.row([
             name(alert.rule).to_owned(),
-            alert.account.to_string(),
+            brief(&accounts.name(alert.account)),
             alert.first_seq.to_string(),
             alert.last_seq.to_string(),
             alert.count.to_string(),
@@ -72,7 +73,7 @@ fn latest(alerts: &[AlertRow]) -> String {
 }
 
 /// The accounts that the most rules point at, and among those the ones with the most money.
-fn cases(alerts: &[AlertRow]) -> String {
+fn cases(alerts: &[AlertRow], accounts: &Accounts) -> String {
     let mut cases: BTreeMap<u32, (BTreeSet<Rule>, u64, u64)> = BTreeMap::new();
     for alert in alerts {
         let (rules, count, cents) = cases.entry(alert.account).or_default();
@@ -84,7 +85,7 @@ fn cases(alerts: &[AlertRow]) -> String {
     let mut table = Table::new(&["ACCOUNT", "ALERTS", "LARGEST", "RULES"]);
     for (account, (rules, count, cents)) in cases.iter().take(TOP) {
         let rules: Vec<_> = rules.iter().copied().map(name).collect();
-        table.row([account.to_string(), thousands(*count), money(*cents), rules.join(", ")]);
+        table.row([brief(&accounts.name(*account)), thousands(*count), money(*cents), rules.join(", ")]);
     }
     format!("TOP CASES of {}\n{}", thousands(cases.len() as u64), table.render())
 }

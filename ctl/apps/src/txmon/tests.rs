@@ -15,7 +15,7 @@ use ringfleet_actors::txmon::v2::rules::{DEFAULT_RULES, MODEL, RULES, Rule, Rule
 use ringfleet_actors::txmon::{self, DAY_MS};
 use ringfleet_client::ReplyRef;
 
-use super::ledger::{Entry, Policy, RULE_NAMES, Scenario};
+use super::ledger::{Accounts, Entry, Policy, RULE_NAMES, Scenario};
 use super::plan::{Step, steps};
 use super::results::{AlertRow, Results};
 use super::{features, generate, read, report, serial};
@@ -134,13 +134,18 @@ fn check(scenario: &Scenario) -> Results {
 }
 
 fn built_in(model: Model) -> Scenario {
-    Scenario { ledger: generate::ledger(model), policies: read::policies(None, None).unwrap() }
+    Scenario {
+        ledger: generate::ledger(model),
+        accounts: Accounts::default(),
+        policies: read::policies(None, None).unwrap(),
+    }
 }
 
 /// With empty tables.
 fn by_default(ledger: Vec<Entry>) -> Scenario {
     Scenario {
         ledger,
+        accounts: Accounts::default(),
         policies: [(); 2].map(|()| Policy { rules: DEFAULT_RULES, model: Vec::new(), versions: (0, 0) }),
     }
 }

@@ -159,7 +159,7 @@ impl Application for Wavesim {
         let end = report::time(f64::from(scene.steps) * scene.step_seconds);
         out::write_text(&format!("THE WAVE AFTER {end}\n{picture}\n{gauges}"))?;
         if let Some(folder) = folder {
-            folder.write("gauges.csv", |file| report::write_csv(file, scene, &readings))?;
+            folder.write_csv("gauges.csv", |csv| report::write_csv(csv, scene, &readings))?;
             folder.write("field.npy", |file| report::write_npy(file, shape(&scene.model), &field))?;
             let (pictures, path) = (scene.pictures.len(), folder.0.display());
             out::say(format_args!("wrote {pictures} pictures, gauges.csv and field.npy to {path}"));

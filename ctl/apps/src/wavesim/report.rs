@@ -5,7 +5,7 @@ use std::io::Write;
 use ringfleet_commands::out::Table;
 
 use super::scene::Scene;
-use crate::driver::output::Written;
+use crate::driver::output::{Csv, Written};
 
 /// A wave has arrived when it first reaches this share of the gauge's peak.
 const ARRIVAL: f32 = 0.1;
@@ -39,13 +39,10 @@ pub(super) fn gauges(scene: &Scene, readings: &[Vec<f32>]) -> String {
 }
 
 /// A row per step: the time, and each gauge's value.
-pub(super) fn write_csv(mut file: impl Write, scene: &Scene, readings: &[Vec<f32>]) -> Written {
-    let names = scene.gauge_names.iter().map(|name| format!(",\"{}\"", name.replace('"', "\"\"")));
-    writeln!(file, "seconds{}", String::from_iter(names))?;
+pub(super) fn write_csv(csv: &mut Csv<'_>, scene: &Scene, readings: &[Vec<f32>]) -> Written {
+    csv.cells(["seconds"]).cells(&scene.gauge_names).end()?;
     for step in 0..scene.steps as usize {
-        write!(file, "{}", seconds(scene, step))?;
-        readings.iter().try_for_each(|values| write!(file, ",{:e}", values[step]))?;
-        writeln!(file)?;
+        csv.cells([seconds(scene, step)]).cells(readings.iter().map(|values| format!("{:e}", values[step]))).end()?;
     }
     Ok(())
 }

@@ -11,6 +11,8 @@ use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_config::yaml;
 use serde::Deserialize;
 
+use crate::driver::reading::Reading;
+
 const BUILT_IN: &str = include_str!("tsunami.yaml");
 /// The `medium` that names the built-in relief.
 const NORTH_PACIFIC: &str = "north-pacific";
@@ -105,6 +107,8 @@ pub(super) struct Scene {
     pub is_map: bool,
     pub gauge_names: Vec<String>,
     pub warnings: Vec<String>,
+    /// What its numbers were taken for.
+    units: String,
 }
 
 impl Scene {
@@ -117,7 +121,12 @@ impl Scene {
             return Err(CtlError::usage(format!("reading {name}"), cause));
         }
         let (name, text) = document::read_text(&name)?;
-        Self::parse(&name, &text, path.parent().unwrap_or(Path::new("")))
+        let scene = Self::parse(&name, &text, path.parent().unwrap_or(Path::new("")))?;
+        let mut reading = Reading::new(&name);
+        reading.note("units", &scene.units);
+        reading.note("period", format_args!("{} steps of {:.3e} s", scene.steps, scene.step_seconds));
+        reading.print(format_args!("a scene of {} cells", super::shape_text(&scene.model)));
+        Ok(scene)
     }
 
     /// The medium's file is looked for in `folder`.
@@ -213,7 +222,9 @@ impl Text {
         let count = u64::from(count.min(steps));
         let pictures = (1..=count).map(|at| (at * u64::from(steps) / count) as u32).collect();
         let gauge_names = self.gauges.iter().map(|gauge| gauge.name.clone()).collect();
-        Ok(Scene { model, step_seconds, steps, pictures, plane, is_map: self.degrees, gauge_names, warnings })
+        let units =
+            format!("cells are {} m apart, and waves move at {slowest:.1} to {fastest:.1} m/s", self.spacing_m());
+        Ok(Scene { model, step_seconds, steps, pictures, plane, is_map: self.degrees, gauge_names, warnings, units })
     }
 
     fn spacing_m(&self) -> f64 {

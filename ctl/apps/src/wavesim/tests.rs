@@ -79,3 +79,13 @@ fn only_the_race_gives_a_wrong_result_and_actors_need_fewer_ticks_than_the_barri
     let [cell, row, barrier, _, actors] = lessons.each_ref().map(|it| it.ticks.len());
     assert!((cell, row) == (384, 48) && actors < barrier, "{cell} {row} {barrier} {actors}");
 }
+
+#[test]
+fn the_name_of_a_gauge_is_no_formula() {
+    let text = "{medium: 1500, size: [40, 40], spacing: 5, duration: 0.001, sources: [{at: [100, 100], frequency: 20}], \
+                gauges: [{name: '=1+1', at: [90, 90]}]}";
+    let (scene, mut file) = (Scene::parse("a scene", text, std::path::Path::new("")).expect("a scene"), Vec::new());
+    let mut csv = crate::driver::output::Csv::new(&mut file);
+    super::report::write_csv(&mut csv, &scene, &[vec![-0.5]]).expect("written");
+    assert_eq!(String::from_utf8_lossy(&file), format!("seconds,\"'=1+1\"\n{},-5e-1\n", scene.step_seconds));
+}

@@ -10,7 +10,7 @@ use ::csv::ByteRecord;
 
 use super::header::{Header, builder};
 use super::lines::{FENCE, LineCount, Lines};
-use super::{Column, Options, Place, Table, not_utf8};
+use super::{Column, Form, Options, Place, Table, not_utf8};
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
 use crate::number::Punctuation;
@@ -32,6 +32,8 @@ pub(super) struct Csv {
     line: u64,
     last_line: u64,
     has_gap: bool,
+    header_line: u64,
+    filler_rows: u64,
     /// The number of cells of the first row, which may have empty ones that the header lacks.
     first_cells: Option<usize>,
     warnings: Vec<String>,
@@ -53,6 +55,8 @@ impl Csv {
             line: lines.number,
             last_line: lines.number,
             has_gap: false,
+            header_line: lines.number,
+            filler_rows: 0,
             first_cells: None,
             warnings,
             quote_warnings: 0,
@@ -198,12 +202,21 @@ impl Table for Csv {
                 }
                 return self.check_width().map(|()| true);
             }
+            self.filler_rows += 1;
         }
         Ok(false)
     }
 
     fn place(&self) -> Place {
         Place::Line(self.line)
+    }
+
+    fn form(&self) -> Form {
+        Form::Csv { delimiter: self.header.delimiter, header_line: self.header_line, filler_rows: self.filler_rows }
+    }
+
+    fn names(&self) -> Vec<&str> {
+        self.header.names[..self.header.named].iter().map(String::as_str).collect()
     }
 
     fn warnings(&mut self) -> &mut Vec<String> {

@@ -18,6 +18,8 @@ use crate::error::{Error, ErrorKind, excerpt};
 type Stream = Box<dyn Read + Send>;
 
 const BUFFER_BYTES: usize = 64 << 10;
+/// How far the declaration of an XML file is read.
+const DECLARATION_BYTES_MAX: u64 = 256;
 const GZIP: &[u8] = b"\x1f\x8b";
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
 /// The skippable frame with which `pzstd` starts.
@@ -51,8 +53,8 @@ pub(super) struct Progress {
 
 /// What [`Input::sniff`] finds.
 pub enum Sniffed {
-    /// Text that begins with `<`, decompressed and as UTF-8.
-    Xml(Box<dyn BufRead + Send>),
+    /// Text that begins with `<`, decompressed and as UTF-8, and the encoding that it has declared if that was used.
+    Xml(Box<dyn BufRead + Send>, Option<String>),
     /// Anything else, still unread.
     Other(Input),
 }
@@ -95,7 +97,10 @@ impl Input {
         let (head, stream, is_compressed) = decompress(self.stream)?;
         // This passes over a byte-order mark, and the zeroes of UTF-16.
         if head.iter().find(|byte| byte.is_ascii_graphic()) == Some(&b'<') {
-            return Ok(Sniffed::Xml(Box::new(decode(stream, options)?)));
+            let (start, stream) = peek(stream, DECLARATION_BYTES_MAX)?;
+            let declared = declared_encoding(&start).filter(|_| options.encoding.is_none());
+            let options = Options { encoding: options.encoding.clone().or(declared.clone()), ..options.clone() };
+            return Ok(Sniffed::Xml(Box::new(decode(stream, &options)?), declared));
         }
         let (file, progress) = if is_compressed { (None, Progress::default()) } else { (self.file, self.progress) };
         Ok(Sniffed::Other(Self { stream, file, named_format: self.named_format, progress }))
@@ -142,11 +147,11 @@ impl Progress {
 
 /// The first four bytes of the content, all of it, and whether it was compressed.
 fn decompress(stream: Stream) -> io::Result<(Vec<u8>, Stream, bool)> {
-    let (head, stream) = peek(stream)?;
+    let (head, stream) = peek(stream, 4)?;
     let (head, stream) = if head.starts_with(GZIP) {
-        peek(Box::new(Decompressed("gzip", MultiGzDecoder::new(stream))))?
+        peek(Box::new(Decompressed("gzip", MultiGzDecoder::new(stream))), 4)?
     } else if head == ZSTD || head == ZSTD_SKIPPABLE {
-        peek(Box::new(Decompressed("zstd", zstd::Decoder::new(stream)?)))?
+        peek(Box::new(Decompressed("zstd", zstd::Decoder::new(stream)?)), 4)?
     } else {
         return Ok((head, stream, false));
     };
@@ -165,10 +170,18 @@ fn decode(stream: Stream, options: &Options) -> Result<BufReader<Stream>, Error>
     Ok(BufReader::with_capacity(BUFFER_BYTES, Box::new(builder.build(stream))))
 }
 
-/// The first four bytes, and the stream with them put back.
-fn peek(mut stream: Stream) -> io::Result<(Vec<u8>, Stream)> {
+/// The `encoding` of an XML declaration. One that can be read as ASCII is not in UTF-16, whatever it says.
+fn declared_encoding(start: &[u8]) -> Option<String> {
+    let start = String::from_utf8_lossy(start);
+    let declaration = start.trim_start().strip_prefix("<?xml")?.split("?>").next()?;
+    let label = declaration.split_once("encoding")?.1.split(['"', '\'']).nth(1)?;
+    (!label.to_lowercase().starts_with("utf")).then(|| label.to_owned())
+}
+
+/// The first bytes, and the stream with them put back.
+fn peek(mut stream: Stream, bytes: u64) -> io::Result<(Vec<u8>, Stream)> {
     let mut head = Vec::new();
-    (&mut stream).take(4).read_to_end(&mut head)?;
+    (&mut stream).take(bytes).read_to_end(&mut head)?;
     Ok((head.clone(), Box::new(Cursor::new(head).chain(stream))))
 }
 

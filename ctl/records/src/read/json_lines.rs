@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde_json::{Map, Value};
 
 use super::lines::Lines;
-use super::{Column, Need, Place, Table, not_utf8};
+use super::{Column, Form, Need, Place, Table, not_utf8};
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind, excerpt};
 use crate::rows::Row;
@@ -133,7 +133,11 @@ impl<'r> JsonObject<'r> {
         if !column.is_read() {
             return Ok(Cell::Null);
         }
-        match self.find(self.object, &column.name)? {
+        let mut found = self.find(self.object, &column.name)?;
+        for alias in &column.aliases {
+            found = found.map_or_else(|| self.find(self.object, alias), |value| Ok(Some(value)))?;
+        }
+        match found {
             Some(value) => Ok(Cell::of_json(value)),
             None if column.need != Need::Required => Ok(Cell::Null),
             None => {
@@ -208,6 +212,14 @@ impl Table for JsonLines {
 
     fn place(&self) -> Place {
         Place::Line(self.number)
+    }
+
+    fn form(&self) -> Form {
+        Form::JsonLines
+    }
+
+    fn names(&self) -> Vec<&str> {
+        self.object.keys().map(String::as_str).collect()
     }
 
     fn warnings(&mut self) -> &mut Vec<String> {

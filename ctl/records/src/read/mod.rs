@@ -19,19 +19,20 @@ use self::input::{Content, Progress};
 pub use self::input::{Input, Sniffed};
 pub(crate) use self::json_lines::JsonObject;
 pub use self::text::TextLines;
-use crate::Format;
+use crate::amount::{Amount, Parts};
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
 use crate::number::Punctuation;
 use crate::rows::Row;
-use crate::time;
 pub use crate::time::Moment;
+use crate::{Format, names, time};
 
 /// A column that is wanted. Its name matches exactly, or else without regard to case, spaces and punctuation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
     pub(crate) name: String,
     pub(crate) need: Need,
+    pub(crate) aliases: Vec<&'static str>,
 }
 
 /// What it means if a file lacks a column.
@@ -53,19 +54,36 @@ impl Column {
     /// A column that the file must have.
     #[must_use]
     pub fn required(name: &str) -> Self {
-        Self { name: name.to_owned(), need: Need::Required }
+        Self { name: name.to_owned(), need: Need::Required, aliases: Vec::new() }
     }
 
     /// A column whose values are null if the file lacks it.
     #[must_use]
     pub fn optional(name: &str) -> Self {
-        Self { name: name.to_owned(), need: Need::Optional }
+        Self { name: name.to_owned(), need: Need::Optional, aliases: Vec::new() }
     }
 
     /// A place in the list of columns that reads none. Its values are null.
     #[must_use]
     pub fn unread() -> Self {
-        Self { name: String::new(), need: Need::Unread }
+        Self { name: String::new(), need: Need::Unread, aliases: Vec::new() }
+    }
+
+    /// The same, but a file without this name may have one of these. The first that it has counts.
+    #[must_use]
+    pub fn or(self, aliases: impl IntoIterator<Item = &'static str>) -> Self {
+        Self { aliases: aliases.into_iter().collect(), ..self }
+    }
+
+    /// What it is called.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Its name, and then its aliases.
+    pub fn spellings(&self) -> impl Iterator<Item = &str> {
+        (0..=self.aliases.len()).map(|at| if at == 0 { self.name.as_str() } else { self.aliases[at - 1] })
     }
 
     pub(crate) fn is_read(&self) -> bool {
@@ -124,11 +142,33 @@ impl fmt::Display for Place {
     }
 }
 
+/// What kind of file a [`Reader`] has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// Delimited text.
+    Csv {
+        /// What separates its values.
+        delimiter: u8,
+        /// The line of its header.
+        header_line: u64,
+        /// The rows so far that were passed over because they have only empty values or repeat the header.
+        filler_rows: u64,
+    },
+    /// One JSON object per line.
+    JsonLines,
+    /// Apache Parquet.
+    Parquet,
+}
+
 /// The rows of one format.
 trait Table: Row + Send {
     fn advance(&mut self) -> Result<bool, Error>;
 
     fn place(&self) -> Place;
+
+    fn form(&self) -> Form;
+
+    fn names(&self) -> Vec<&str>;
 
     /// Whether the next row has at least begun to arrive.
     fn is_buffered(&self) -> bool;
@@ -145,6 +185,7 @@ trait Table: Row + Send {
 pub struct Reader {
     table: Box<dyn Table>,
     columns: Vec<Column>,
+    decimal_mark: Option<char>,
     progress: Progress,
 }
 
@@ -158,7 +199,7 @@ impl Reader {
             #[cfg(feature = "parquet")]
             Content::Parquet(file) => Box::new(parquet::Parquet::open(file, columns)?),
         };
-        Ok(Self { table, columns: columns.to_vec(), progress })
+        Ok(Self { table, columns: columns.to_vec(), decimal_mark: options.decimal_mark, progress })
     }
 
     /// Moves to the next row; `false` at the end. Reading can continue after an error that [is of one row](Error::is_of_row).
@@ -175,6 +216,24 @@ impl Reader {
     #[must_use]
     pub fn place(&self) -> Place {
         self.table.place()
+    }
+
+    /// What kind of file it is.
+    #[must_use]
+    pub fn form(&self) -> Form {
+        self.table.form()
+    }
+
+    /// All columns of the file, wanted or not. Of JSON Lines, those of the current row.
+    #[must_use]
+    pub fn names(&self) -> Vec<&str> {
+        self.table.names()
+    }
+
+    /// Which of these names a wanted column is read from.
+    #[must_use]
+    pub fn source<'a>(&self, column: usize, names: &'a [String]) -> Option<&'a str> {
+        names::matches(names, &self.columns[column], &self.columns).first().map(|at| names[*at].as_str())
     }
 
     /// Whether more input is at hand. If not, [`Reader::advance`] may wait for a pipe, so pass on the rows read so far.
@@ -232,36 +291,59 @@ impl Reader {
             Cell::Float(value) => Some(*value),
             Cell::Text(text) | Cell::Decimal(text) => {
                 let plain = crate::number::plain(text, self.table.punctuation());
-                plain.map_err(|_| refuse(ErrorKind::Decimal, "depends on the decimal mark"))?.parse().ok()
+                plain.map_err(|_| self.locate(column, depends_on_mark(&cell)))?.parse().ok()
             }
             _ => None,
         };
         value.filter(|value| value.is_finite()).map(Some).ok_or_else(|| refuse(ErrorKind::Value, "is not a number"))
     }
 
-    /// An amount of the current row, exactly, in units of its last decimal; `None` if it is empty or a marker such as `NA`.
-    pub fn scaled(&self, column: usize, decimals: u8) -> Result<Option<i64>, Error> {
-        let cell = self.table.cell(column).map_err(|error| self.locate(column, error))?;
-        let refuse = |kind, what: &str| self.locate(column, Error::new(kind, format_args!("{} {what}", cell.shown())));
-        let punctuation = self.table.punctuation();
-        let (text, punctuation) = match &cell {
-            _ if cell.is_missing() => return Ok(None),
-            Cell::Int(value) => (value.to_string(), Punctuation::Plain),
-            // A float keeps 15 digits.
-            Cell::Float(value) if value.abs() * 10_f64.powi(decimals.into()) < 1e15 => {
-                (value.to_string(), Punctuation::Plain)
-            }
-            // `1.000` could be a thousand, and no amount needs its third decimal.
-            Cell::Text(text) => (text.to_string(), punctuation.for_integers()),
-            Cell::Decimal(text) => (text.to_string(), Punctuation::Plain),
-            _ => (String::new(), Punctuation::Plain),
+    /// As [`Reader::number`], but it may have a unit, which comes with it: a currency, or `%`.
+    pub fn quantity(&self, column: usize) -> Result<Option<(f64, String)>, Error> {
+        let error = match self.number(column) {
+            Ok(number) => return Ok(number.map(|number| (number, String::new()))),
+            Err(error) => error,
         };
-        match crate::number::scaled(&text, punctuation, decimals) {
-            Ok(Some(value)) => Ok(Some(value)),
-            Ok(None) if decimals == 0 => Err(refuse(ErrorKind::Value, "is not a whole amount")),
-            Ok(None) => Err(refuse(ErrorKind::Value, &format!("is not an amount with at most {decimals} decimals"))),
-            Err(_) => Err(refuse(ErrorKind::Decimal, "depends on the decimal mark")),
+        let text = self.text(column)?;
+        let parts = Parts::of(text.trim()).filter(|_| text.contains(|c: char| c.is_ascii_digit()));
+        let Some(parts) = parts else { return Err(error) };
+        match parts.float(self.table.punctuation()) {
+            Ok(Some(value)) => Ok(Some((value, if parts.is_percent { "%".to_owned() } else { parts.currency }))),
+            Ok(None) => Err(error),
+            Err(_) => Err(self.locate(column, depends_on_mark(&Cell::Text(text.clone())))),
         }
+    }
+
+    /// An amount of the current row, exactly, in units of its last decimal; `None` if it is empty or a marker such as `NA`.
+    pub fn amount(&self, column: usize, decimals: u8) -> Result<Option<Amount>, Error> {
+        let cell = self.table.cell(column).map_err(|error| self.locate(column, error))?;
+        let text = match &cell {
+            _ if cell.is_missing() => return Ok(None),
+            Cell::Int(value) => value.to_string(),
+            // A float keeps 15 digits.
+            Cell::Float(value) if value.abs() * 10_f64.powi(decimals.into()) < 1e15 => value.to_string(),
+            Cell::Text(text) | Cell::Decimal(text) => text.trim().to_owned(),
+            _ => String::new(),
+        };
+        let amount = Parts::of(&text).map(|parts| {
+            let punctuation = match (&cell, self.form()) {
+                // `1.000` could be a thousand, and no amount needs its third decimal.
+                (_, Form::Csv { .. }) => self.table.punctuation().for_integers(),
+                (Cell::Text(_), _) => {
+                    self.decimal_mark.or(parts.decimal_mark()).map_or(Punctuation::Plain, Punctuation::Mark)
+                }
+                _ => Punctuation::Plain,
+            };
+            parts.amount(punctuation, decimals)
+        });
+        let refuse = |what: &str| Error::new(ErrorKind::Value, format_args!("{} is not {what}", cell.shown()));
+        let error = match amount.unwrap_or(Ok(None)) {
+            Ok(Some(amount)) => return Ok(Some(amount)),
+            Ok(None) if decimals == 0 => refuse("a whole amount"),
+            Ok(None) => refuse(&format!("an amount with at most {decimals} decimals")),
+            Err(_) => depends_on_mark(&cell),
+        };
+        Err(self.locate(column, error))
     }
 
     /// A date or timestamp of the current row, as [`Moment::parse`] reads text; `None` if it is empty or a marker such as `NA`.
@@ -298,6 +380,10 @@ impl fmt::Debug for Reader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reader").field("place", &self.place()).finish_non_exhaustive()
     }
+}
+
+fn depends_on_mark(cell: &Cell<'_>) -> Error {
+    Error::new(ErrorKind::Decimal, format_args!("{} depends on the decimal mark", cell.shown()))
 }
 
 fn not_utf8() -> Error {

@@ -14,7 +14,7 @@ use arrow_array::RecordBatchReader;
 use arrow_schema::{DataType, Field, Fields, Schema, TimeUnit};
 use serde_json::Value;
 
-use super::{Column, Place, Table};
+use super::{Column, Form, Place, Table};
 use crate::arrow::{Binding, Cursor, UUID};
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
@@ -28,6 +28,7 @@ pub(super) struct Parquet {
     /// The same batches with INT96 times in milliseconds, if there are such times. In nanoseconds they wrap beyond the years
     /// 1677 to 2262, and only both together give every time exactly.
     coarse: Option<ParquetRecordBatchReader>,
+    names: Vec<String>,
     binding: Binding,
     cursor: Cursor,
     row: u64,
@@ -60,6 +61,7 @@ impl Parquet {
         Ok(Self {
             batches,
             coarse,
+            names: metadata.schema().fields().iter().map(|field| field.name().clone()).collect(),
             binding: Binding::new(&Schema::new(retype(projected.fields(), root, mark_uuid)), wanted)?,
             cursor: Cursor::default(),
             row: 0,
@@ -161,6 +163,14 @@ impl Table for Parquet {
 
     fn place(&self) -> Place {
         Place::Row(self.row)
+    }
+
+    fn form(&self) -> Form {
+        Form::Parquet
+    }
+
+    fn names(&self) -> Vec<&str> {
+        self.names.iter().map(String::as_str).collect()
     }
 
     fn warnings(&mut self) -> &mut Vec<String> {

@@ -16,12 +16,16 @@ use ringfleet_app_actors::graph::range::Program;
 use ringfleet_app_actors::graph::serial;
 use ringfleet_commands::out::{self, thousands};
 use ringfleet_config::error::{CtlError, CtlResult, chain};
+use ringfleet_records::read::Options;
 
+use super::direction::{Direction, mirrored};
 use super::edges::{self, Named};
 use super::{ROUNDS, read};
 use crate::driver::checks::Checks;
+use crate::driver::dialect::Dialect;
 use crate::driver::input::decimal_mark;
-use crate::driver::output::Folder;
+use crate::driver::output::{Csv, Folder, Written};
+use crate::driver::reading::Reading;
 use crate::driver::stream::{STALL_PATIENCE, flush};
 use crate::driver::{Application, Stage};
 
@@ -42,6 +46,18 @@ pub(crate) struct GraphArgs {
     /// graph: Vertex from which to search [default: the one with most successors].
     #[arg(long, value_name = "NAME")]
     source: Option<String>,
+    /// graph: Each edge leads both ways [default: as the file declares, else directed].
+    #[arg(long)]
+    undirected: bool,
+    /// graph: Each edge leads one way, whatever the file declares.
+    #[arg(long, conflicts_with = "undirected")]
+    directed: bool,
+    /// graph: Take `from`, `to`, `weight` or `type` of --edges from a column with another name, or with `FIELD=` from none.
+    #[arg(long, value_name = "FIELD=COLUMN")]
+    column: Vec<String>,
+    /// graph: Encoding of --edges.
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<String>,
     /// graph: Decimal mark of the weights.
     #[arg(long, value_name = "MARK", value_parser = decimal_mark)]
     decimal_mark: Option<char>,
@@ -74,11 +90,28 @@ impl Ranges {
         let usage = |cause: String| CtlError::usage("reading the command line", out::escape_controls(&cause));
         let named = match (&args.edges, path) {
             (Some(_), Some(_)) => return Err(usage("give --edges or --input, not both".to_owned())),
-            (Some(path), None) => edges::read(path, args.decimal_mark)?,
+            (Some(path), None) => {
+                let options =
+                    Options { encoding: args.encoding.clone(), decimal_mark: args.decimal_mark, ..Options::default() };
+                let dialect = Dialect { columns: args.column.clone(), time_format: None, options };
+                edges::read(path, &dialect, (args.undirected || args.directed).then_some(args.undirected))?
+            }
+            (None, _) if !args.column.is_empty() || args.encoding.is_some() => {
+                return Err(usage("--column and --encoding need --edges".to_owned()));
+            }
             (None, _) => {
-                let list = read::graph(path)?;
+                let list = read::graph(path, args.undirected)?;
                 let edges = (0..).zip(&list.to).flat_map(|(from, row)| row.iter().map(move |to| (from, *to, 1.0)));
-                Named { graph: Csr::new(list.vertices(), edges), names: list.names }
+                let graph = if args.undirected {
+                    let mut reading = Reading::new("the edges");
+                    let listed = Vec::from_iter(edges.map(|edge| (edge, Direction::Undirected)));
+                    let edges = mirrored(&listed, &mut reading).map_err(usage)?;
+                    reading.print(format_args!("{} in both directions", thousands(edges.len() as u64)));
+                    Csr::new(list.vertices(), edges.iter().copied())
+                } else {
+                    Csr::new(list.vertices(), edges)
+                };
+                Named { graph, names: list.names }
             }
         };
         let Named { names, graph } = &named;
@@ -113,6 +146,17 @@ impl Application for Ranges {
 
     fn units(&self) -> u64 {
         u64::from(ROUNDS) + 1
+    }
+
+    fn write_input(&mut self, csv: &mut Csv<'_>) -> Written {
+        let Named { names, graph } = &self.named;
+        csv.header("from to weight")?;
+        for (from, row) in names.iter().zip(graph.offsets.windows(2)) {
+            for at in row[0] as usize..row[1] as usize {
+                csv.row(&[from, &names[graph.columns[at] as usize], &graph.weights[at]])?;
+            }
+        }
+        Ok(())
     }
 
     /// Each step is a round of PageRank and a part of the edges for the forest. The last one is the rest of the program.

@@ -1,13 +1,11 @@
 //! The results of all vertices, for the terminal and as a CSV file.
 
-use std::io::Write;
-
 use ringfleet_app_actors::graph::UNREACHED;
 use ringfleet_app_actors::graph::range::Vertex;
 use ringfleet_commands::out::{Table, escape_controls, thousands};
 use ringfleet_config::error::CtlResult;
 
-use crate::driver::output::{Folder, csv_cell};
+use crate::driver::output::Folder;
 
 /// The vertices that are listed.
 const TOP: usize = 10;
@@ -61,12 +59,13 @@ impl Results<'_> {
     }
 
     pub(super) fn save(&self, folder: &Folder) -> CtlResult {
-        folder.write("vertices.csv", |file| {
-            writeln!(file, "vertex,rank,product,depth,strong_component,weak_component")?;
+        folder.write_csv("vertices.csv", |csv| {
+            csv.header("vertex rank product depth strong_component weak_component")?;
             for ((number, vertex), root) in (0..).zip(self.vertices).zip(self.roots) {
-                let [name, strong, weak] = [number, vertex.component, *root].map(|vertex| csv_cell(self.name(vertex)));
+                let [name, strong, weak] = [number, vertex.component, *root].map(|vertex| self.name(vertex));
                 let depth = Self::depth(vertex).map(|depth| depth.to_string()).unwrap_or_default();
-                writeln!(file, "{name},{:?},{:?},{depth},{strong},{weak}", vertex.rank, vertex.product)?;
+                let [rank, product] = [vertex.rank, vertex.product].map(|value| format!("{value:?}"));
+                csv.row(&[&name, &rank, &product, &depth, &strong, &weak])?;
             }
             Ok(())
         })
