@@ -53,3 +53,9 @@ fn graphs_variants_and_conformance_are_those_of_pm4py() {
 fn balances_are_those_of_hledger_and_cycles_those_of_networkx() {
     oracle("accnet.py");
 }
+
+#[test]
+#[ignore = "full tier: oracles"]
+fn files_are_read_as_the_libraries_that_write_them_read_them() {
+    oracle("readers.py");
+}
