@@ -27,8 +27,8 @@ interface Transaction {
   seq: number;
   time_ms: number;
   kind: string;
-  payer: number;
-  payee: number;
+  payer: number | string;
+  payee: number | string;
   cents: number;
 }
 
@@ -47,7 +47,7 @@ const TRANSACTIONS: Column<Transaction>[] = [
 const accountOf = (actor: Actor<unknown>): number => parseInt(actor.key_hex.slice(-8), 16);
 const idOf = (alert: Alert): string => `${alert.account} ${alert.rule} ${alert.first_seq} ${alert.last_seq}`;
 
-function Evidence({ alert }: { alert?: Alert }): VNode {
+function Evidence({ alert, nameOf }: { alert?: Alert; nameOf: (alert: Alert) => number | string }): VNode {
   const { data, error } = useGet<Transaction[]>(
     alert ? path`/console/data/transactions/${alert.account}/${alert.first_seq}/${alert.last_seq}` : null,
   );
@@ -62,7 +62,7 @@ function Evidence({ alert }: { alert?: Alert }): VNode {
   return (
     <Card title="Evidence" tools={<Badge tone="warn">{alert.rule}</Badge>}>
       <Hint>
-        Account {alert.account}, by {judge}. Its transactions from the first to the last of the alert:
+        Account {nameOf(alert)}, by {judge}. Its transactions from the first to the last of the alert:
       </Hint>
       <Problem error={error} />
       {data && <Table name="transactions" columns={TRANSACTIONS} rows={data} pageRows={8} />}
@@ -89,13 +89,16 @@ export function AlertsPage(): VNode {
   for (const rule of ["Velocity", "Structuring", "RoundTrip", "Amount", "Geography", "FanIn", "FanOut", "Model"]) {
     counts[rule] = whole(alerts.filter((it) => it.rule === rule).length);
   }
+  // Empty if the ledger's own numbers are the keys.
+  const names = useGet<string[]>("/console/data/accounts").data;
+  const nameOf = (alert: Alert): number | string => names?.[alert.account] ?? alert.account;
   const columns: Column<Alert>[] = [
     {
       title: "Account",
-      value: (it) => it.account,
+      value: nameOf,
       show: (it) => (
         <button class="link" onClick={() => setChosen(it)}>
-          {it.account}
+          {nameOf(it)}
         </button>
       ),
     },
@@ -122,7 +125,7 @@ export function AlertsPage(): VNode {
           />
         </Card>
         <div class="stack">
-          <Evidence alert={chosen} />
+          <Evidence alert={chosen} nameOf={nameOf} />
           <RuleEditor />
         </div>
       </div>
