@@ -269,7 +269,7 @@ fn complete(drafts: Vec<Draft>, names: &[String], negative: Negative, table: &mu
         reading.warn(format_args!("entry `{}` {what}", excerpt(&entry.name)));
     }
     if unnamed > 0 {
-        reading.note("entries", format_args!("{unnamed} without a name are named by their first line"));
+        reading.note("entries", format_args!("those without a name ({unnamed}) are named by their first line"));
     }
     dialect::warn_of_twins(&accounts.list, "accounts", reading);
     let ledger = Ledger::new(accounts.list, entries);

@@ -129,19 +129,24 @@ pub(crate) fn name<'a>(table: &'a Table, column: usize, field: &str) -> CtlResul
     if table.reader.integer_text(column).map_err(unreadable)?.is_empty() {
         return Err(table.row_error(format_args!("`{field}` is missing")));
     }
-    // Different identifiers may have become the same.
-    if text.contains("E+") && text.contains(['.', ',']) && text.replace(',', ".").parse::<f64>().is_ok() {
+    // Different identifiers may have become the same, unless every digit is still there.
+    let lacks_digits = text.split_once("E+").is_some_and(|(mantissa, exponent)| {
+        exponent.parse::<usize>().is_ok_and(|exponent| mantissa.bytes().filter(u8::is_ascii_digit).count() <= exponent)
+    });
+    if lacks_digits && text.contains(['.', ',']) && text.replace(',', ".").parse::<f64>().is_ok() {
         let cause = "looks like a number that a spreadsheet has rounded; save the column as text";
         return Err(table.row_error(format_args!("the {field} `{}` {cause}", excerpt(&text))));
     }
     Ok(text)
 }
 
-/// Warns of names that differ only in case, spaces, or the spelling of a number. They stay apart.
+/// Warns of names that differ only in case, spaces, a final dot, the width of letters, or the spelling of a number. They stay apart.
 pub(crate) fn warn_of_twins(names: &[String], what: &str, reading: &mut Reading) {
     let mut seen = HashMap::new();
     let mut twins = names.iter().filter_map(|name| {
-        let mut key = String::from_iter(name.to_lowercase().split_whitespace());
+        let narrow = |c: char| if ('！'..='～').contains(&c) { char::from((u32::from(c) - 0xfee0) as u8) } else { c };
+        let letters = name.trim_end_matches('.').chars().filter(|c| !c.is_whitespace()).map(narrow);
+        let mut key = String::from_iter(letters.flat_map(char::to_lowercase));
         let digits = key.strip_suffix(".00").or(key.strip_suffix(".0")).unwrap_or(&key).replace([',', '\''], "");
         if let Ok(number) = digits.parse::<u128>() {
             key = number.to_string();

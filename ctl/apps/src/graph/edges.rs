@@ -190,6 +190,11 @@ fn complete(
         both => format!("{both} of {listed} edges undirected"),
     };
     reading.note("direction", format_args!("{kind}, {cause}"));
+    let unmarked = builder.edges.iter().filter(|(_, own)| own.is_none()).count() as u64;
+    if is_undirected.is_none() && (1..listed).contains(&unmarked) {
+        let taken = if declared == Direction::Directed { "directed" } else { "undirected" };
+        reading.warn(format_args!("the `type` of {} is no direction, and is taken as {taken}", count(unmarked, "row")));
+    }
     if let Some(announced) = preamble.edges.filter(|edges| *edges != listed && edges.saturating_mul(2) != listed) {
         reading.warn(format_args!("a comment announces {announced} edges, and it has {listed}"));
     }
@@ -270,6 +275,8 @@ mod tests {
         assert_eq!(named("# undirected\n1 2 2\n2 1 2\n2 3 1\n3 2 1\n"), both_ways);
         let mixed = named("source,target,type\n1,2,Undirected\n2,3,Directed\n");
         assert_eq!(mixed, expected(&names, &[(0, 1, 1.0), (1, 0, 1.0), (1, 2, 1.0)]));
+        assert_eq!(named("source,target,type\n1,2,Undirected\n2,3,Undirectd\n"), mixed);
+        assert_said(&["the `type` of 1 row is no direction"], 1);
         let skew = named("%%MatrixMarket matrix coordinate integer skew-symmetric\n%\n3 3 1\n2 1 -2\n");
         assert_eq!(skew, expected(&names, &[(1, 0, -2.0), (0, 1, 2.0)]));
     }

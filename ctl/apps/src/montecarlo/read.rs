@@ -13,7 +13,7 @@ use ringfleet_records::names::{self, alike};
 use ringfleet_records::read::{Column, Input, Options, Place};
 
 use super::history::History;
-use crate::driver::dialect::{Dialect, Field, advised};
+use crate::driver::dialect::{Dialect, Field, advised, warn_of_twins};
 use crate::driver::input::Table;
 use crate::driver::output::date;
 use crate::driver::source::Source;
@@ -155,6 +155,7 @@ impl Units {
 }
 
 fn describe(rows: &[Row], names: &[String], units: &Units, history: Option<(&History, Prices<'_>)>, table: &mut Table) {
+    warn_of_twins(names, "underlyings", &mut table.reading);
     for name in table.unused() {
         if let Some((_, assumed)) = UNMODELLED.iter().find(|(known, _)| known.iter().any(|it| alike(it, &name))) {
             table.reading.warn(format_args!("the column `{name}` is not read: {assumed}"));
@@ -353,6 +354,8 @@ mod tests {
         }
         assert_eq!(dividend("Multiplier"), 0.0);
         assert_said(&["`Multiplier` is not read: `quantity` counts units"], 1);
+        assert!(read(&format!("{HEADER}X,spot,1,9,0.2,,,,\nＸ.,spot,1,9,0.2,,,,\n"), None).is_ok());
+        assert_said(&["`X` and `Ｘ.` are read as different underlyings"], 1);
     }
 
     /// The volatility of prices on these days of 2024, which move up and down in turn by 20 % a year.

@@ -7,6 +7,7 @@ use ringfleet_app_actors::procint::case::CaseEvent;
 use ringfleet_commands::files::count;
 use ringfleet_commands::out::thousands;
 use ringfleet_config::error::CtlResult;
+use ringfleet_records::excerpt;
 use ringfleet_records::names::{self, alike};
 use ringfleet_records::read::Sniffed;
 
@@ -27,6 +28,9 @@ const FIELDS: [Field; 4] = [
     ("time", &["time:timestamp", "timestamp", "complete timestamp"]),
     ("lifecycle", &["lifecycle:transition"]),
 ];
+/// Those of the standard lifecycle of XES.
+const TRANSITIONS: &str =
+    "complete start schedule assign reassign suspend resume withdraw autoskip manualskip ate_abort pi_abort unknown";
 pub(super) const LIFECYCLE: &str = "a transition other than `complete` joins the activity, as in `Review+start`";
 
 /// The activity of an event with this transition of its lifecycle.
@@ -88,14 +92,22 @@ impl Log {
     }
 
     fn of_rows(table: &mut Table, dialect: &Dialect) -> CtlResult<Self> {
+        let mut strange = None;
         let (mut log, mut cases, has_times) = (Self::new(), Names::default(), dialect.chosen("time") != Some(""));
         while table.advance()? {
             let case = cases.number(&dialect::name(table, 0, "case")?);
             let activity = dialect::name(table, 1, "activity")?;
             let nanos = if has_times { table.time(2)?.nanos } else { 0 };
             let transition = table.reader.integer_text(3).map_err(|error| table.error(advised(&error)))?;
+            if !transition.is_empty() && !TRANSITIONS.split(' ').any(|known| known.eq_ignore_ascii_case(&transition)) {
+                strange.get_or_insert_with(|| (table.reader.place(), excerpt(&transition)));
+            }
             log.push(case.into(), &classified(&activity, &transition), nanos)
                 .map_err(|cause| table.row_error(cause))?;
+        }
+        if let Some((place, text)) = strange {
+            let advice = "if the column means something else, pass --column lifecycle=";
+            table.reading.warn(format_args!("{place}: `{text}` is no standard transition; {advice}"));
         }
         if table.source(3).is_some() {
             table.reading.note("lifecycle", LIFECYCLE);

@@ -148,6 +148,8 @@ fn what_a_log_declares_is_honoured() {
     let clean = read(ROWS, &Dialect::default());
     assert_eq!(read(pm4py, &Dialect::default()), clean);
     assert_said(&["case=`case:concept:name`", "lifecycle=`lifecycle:transition`", "unused     `org:resource`"], 0);
+    assert!(read(pm4py.replace("start", "gold"), &Dialect::default()).is_ok());
+    assert_said(&["line 3: `gold` is no standard transition"], 1);
     let without = Dialect { columns: vec!["lifecycle=".to_owned()], ..Dialect::default() };
     for text in [pm4py, XES] {
         assert_eq!(order(read(text, &without)), ["Open", "Open", "R&D"]);

@@ -113,6 +113,10 @@ pub(super) fn ledger(path: &Path, dialect: &Dialect) -> CtlResult<(Vec<Entry>, A
             table.error(format_args!("{place}: time_ms is {first}, which looks like seconds; multiply by 1000"))
         );
     }
+    let texts = Vec::from_iter(names.list.iter().filter(|name| *name != "-" && name.parse::<u128>().is_err()));
+    if let Some(text) = texts.first().filter(|_| 2 * texts.len() + 1 < names.list.len() && numbers.contains(&None)) {
+        table.reading.warn(format_args!("most accounts are numbers, but `{}` is not", excerpt(text)));
+    }
     let accounts = match numbers.into_iter().collect::<Option<Vec<u32>>>() {
         Some(numbers) => {
             for Entry { transaction: it, .. } in &mut ledger {
@@ -209,7 +213,9 @@ mod tests {
         crate::driver::reading::assert_said(&["names, because not all", "2026-01-05T09:09:13Z to"], 0);
         let rounded = with_file(text.replace("4111111111111111.0", "4.11111E+15"), ledger).expect_err("lost digits");
         assert!(rounded.starts_with("line 3: the payee `4.11111E+15` looks like a number that"), "{rounded}");
-        let numbered = with_file(CLEAN.replace(",1,2,", ",90,007,"), ledger).expect("a ledger");
+        assert!(with_file(CLEAN.replace(",2,", ",about 2,"), ledger).is_ok());
+        crate::driver::reading::assert_said(&["most accounts are numbers, but `about 2` is not"], 1);
+        let numbered = with_file(CLEAN.replace(",1,2,", ",9.0E+01,007,"), ledger).expect("a ledger");
         assert_eq!((numbered[0].transaction.payer, numbered[0].transaction.payee), (90, 7));
     }
 
