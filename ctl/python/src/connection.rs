@@ -286,9 +286,10 @@ impl Connection {
         note: String,
         activation: Option<&str>,
         output: Option<&str>,
+        options: &str,
     ) -> PyResult<Pending> {
         let (cluster, source, options) =
-            (self.0.clone(), tables::Source::new(source)?, tables::options(activation, output)?);
+            (self.0.clone(), tables::Source::new(source)?, tables::options(activation, output, options)?);
         Ok(Pending::new(async move { tables::put(&cluster, &name, source, note, options).await.map(Output::of) }))
     }
 

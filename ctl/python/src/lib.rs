@@ -19,6 +19,7 @@ use pyo3::prelude::*;
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add_function(wrap_pyfunction!(connection::connect, module)?)?;
+    module.add_function(wrap_pyfunction!(tables::describe_model, module)?)?;
     module.add_class::<arrow::Batches>()?;
     module.add_class::<bulk::Exporter>()?;
     module.add_class::<connection::Connection>()?;

@@ -1,6 +1,7 @@
 //! Shared tables. Results cross to Python as JSON, from which `_tables.py` makes its classes.
 
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use arrow_array::RecordBatchReader;
 use arrow_array::ffi_stream::RecordBatchStreamReader;
@@ -10,7 +11,7 @@ use pyo3::types::PyCapsule;
 use ringfleet_client::tables::{NewTable, TableInfo, TableSchema, TableShape, TableVersion};
 use ringfleet_records::arrow::BatchEncoder;
 use ringfleet_records::{Encoder, Layout, Rows, floats};
-use ringfleet_tables::{ImportOptions, Imported, import_bytes, import_file};
+use ringfleet_tables::{ImportOptions, Imported, ModelCheck, import_bytes, import_file};
 use serde_json::{Value, json};
 
 use crate::arrow;
@@ -45,7 +46,9 @@ impl Source {
                 imported.map(Encoded::File).map_err(|error| invalid(format!("{}: {error}", path.display())))
             }
             Self::Bytes(bytes) => import_bytes(&bytes, schema, options).map(Encoded::File).map_err(invalid),
-            Self::Stream(_) if *options != ImportOptions::default() => Err(invalid("rows take no activation")),
+            Self::Stream(_) if *options != ImportOptions::default() => {
+                Err(invalid("rows take no activation or other option of a model"))
+            }
             Self::Stream(reader) => encode(reader, schema).map(Encoded::Rows),
         }
     }
@@ -60,11 +63,36 @@ fn invalid(cause: impl ToString) -> Error {
     Kind::Invalid.because(cause)
 }
 
-pub fn options(activation: Option<&str>, output: Option<&str>) -> Result<ImportOptions> {
+/// `others` is the JSON from `_models.py`, in which floats are strings.
+pub fn options(activation: Option<&str>, output: Option<&str>, others: &str) -> Result<ImportOptions> {
+    fn parse<T: FromStr<Err: ToString>>(text: Option<&str>) -> Result<Option<T>> {
+        text.map(str::parse).transpose().map_err(invalid)
+    }
+    let mut others: Value = serde_json::from_str(others).map_err(invalid)?;
     let mut options = ImportOptions::default();
-    options.model.activation = activation.map(str::parse).transpose().map_err(invalid)?;
-    options.model.output = output.map(str::parse).transpose().map_err(invalid)?;
+    if let Some(marker) = parse(others["missing"].as_str())? {
+        options.model = options.model.missing(marker);
+    }
+    if others["is_encoded"] == true {
+        options.model = options.model.encoded();
+    }
+    let model = &mut options.model;
+    (model.activation, model.output) = (parse(activation)?, parse(output)?);
+    (model.rounds, model.precision) = (parse(others["rounds"].as_str())?, parse(others["precision"].as_str())?);
+    model.features = serde_json::from_value(others["features"].take()).map_err(invalid)?;
+    model.categories = serde_json::from_value(others["categories"].take()).map_err(invalid)?;
+    model.category_values = others["category_values"] == true;
+    if let Value::String(rows) = others["sample"].take() {
+        let tolerance: Option<f64> = parse(others["tolerance"].as_str())?;
+        model.check = Some(tolerance.into_iter().fold(ModelCheck::json(rows), ModelCheck::tolerance));
+    }
     Ok(options)
+}
+
+/// The features and outputs of a model's file, as JSON.
+#[pyfunction]
+pub fn describe_model(py: Python<'_>, file: PyBackedBytes) -> PyResult<String> {
+    Ok(py.detach(|| ringfleet_tables::describe_model(&file).map(|it| it.to_string())).map_err(invalid)?)
 }
 
 async fn schema(cluster: &Cluster, name: &str) -> Result<TableSchema> {

@@ -63,7 +63,7 @@ def test_a_model_without_names_takes_the_features_given(local: ringfleet.LocalCl
     rows, cluster = flights[FEATURES].to_numpy()[:2000], local.connect()
     model = lightgbm.train({"num_iterations": 5, "verbose": -1}, lightgbm.Dataset(rows, flights["late"][:2000]))
     with pytest.raises(ringfleet.InvalidError, match="name as many columns"):
-        ringfleet.Scorer(cluster, model)
+        ringfleet.Scorer(cluster, model).score(flights)
     scores = ringfleet.Scorer(cluster, model, features=FEATURES).score(flights.head(2000))
     np.testing.assert_allclose(scores, model.predict(rows), rtol=1e-5)
 

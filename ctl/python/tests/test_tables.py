@@ -82,7 +82,6 @@ def test_bad_data_is_named_and_changes_nothing(operator: Connection) -> None:
         ("test.numbers", "no-such-file", "no-such-file: No such file"),
         ("test.zones", pd.DataFrame(ZONES).drop(columns="id"), "no column `id`"),
         ("test.risk", pd.DataFrame(ZONES), "takes no rows"),
-        ("test.risk", xgboost.XGBRegressor(missing=0), "missing value"),
         ("test.nothing", [1], "test.nothing"),
     ]:
         with pytest.raises(InvalidError, match=words):

@@ -52,7 +52,7 @@ pub mod tables {
         NewTable, SwitchInfo, SwitchPhase, TableError, TableInfo, TableSchema, TableShape, TableVersion,
     };
     pub use ringfleet_tables::{
-        Activation, Error as ImportError, ImportOptions, Imported, ImportedModel, ModelOptions, import_bytes,
-        import_file, import_model,
+        Activation, Error as ImportError, ImportOptions, Imported, ImportedModel, ModelCheck, ModelOptions, Precision,
+        Rounds, import_bytes, import_file, import_model,
     };
 }

@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 use crate::arrays::{Container, Source};
 use crate::error::{Error, Result, of_io, of_records, refuse};
 use crate::fill;
-use crate::model::{ImportedModel, ModelOptions, import_model};
+use crate::model::{ImportedModel, ModelOptions, ModelTarget, import_target};
 
 /// More than any model within the limits takes in any format. The file is parsed in memory.
 const MODEL_BYTES_MAX: u64 = 256 << 20;
@@ -23,7 +23,7 @@ const BATCH_ROWS: usize = 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ImportOptions {
-    /// For a dense network.
+    /// For a model.
     pub model: ModelOptions,
     /// Fields that come from a column or array with another name: the field, and that name.
     pub columns: Vec<(String, String)>,
@@ -86,7 +86,7 @@ impl std::fmt::Debug for Imported {
 }
 
 /// Reads a file for a table, and blocks meanwhile. Rows come from NumPy, safetensors, CSV, JSON Lines or Parquet, or from a folder of the
-/// last three; a model from what [`import_model`] takes. `-` is stdin.
+/// last three; a model from what [`import_model`](crate::import_model) takes. `-` is stdin.
 ///
 /// # Errors
 /// The file cannot be read, or does not fit the schema.
@@ -133,8 +133,8 @@ pub fn import_bytes(bytes: &[u8], schema: &TableSchema, options: &ImportOptions)
             if *options != (ImportOptions { model: options.model.clone(), ..ImportOptions::default() }) {
                 refuse!("the table is a model, which takes no options for columns or text");
             }
-            let model = import_model(bytes, *features as usize, &options.model)?;
-            Ok(Imported { content: Content::Model(model), warnings: Vec::new() })
+            let model = import_target(bytes, &ModelTarget::of_table(&schema.name, *features as usize), &options.model)?;
+            Ok(Imported { warnings: model.warnings().to_vec(), content: Content::Model(model) })
         }
         (_, Some(container)) => of_arrays(container, &mut Cursor::new(bytes), schema, options),
         (_, None) => import_file(spool(&mut Cursor::new(bytes))?, schema, options),
@@ -151,7 +151,7 @@ fn spool(stream: &mut dyn Read) -> Result<NamedTempFile> {
 fn row<'a>(schema: &'a TableSchema, options: &ImportOptions) -> Result<(&'a [TypedField], usize)> {
     match &schema.shape {
         _ if options.model != ModelOptions::default() => {
-            refuse!("the table has rows, which take no activation or output")
+            refuse!("the table has rows, which take no activation or other option of a model")
         }
         TableShape::Rows { row_bytes, fields } => Ok((fields, *row_bytes as usize)),
         other => refuse!("this release cannot import a {other}"),

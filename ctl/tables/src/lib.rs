@@ -7,7 +7,7 @@
 //! | `arrays` | The named arrays of NumPy and safetensors files |
 //! | `fields`, `fill` | Which array fills which field, and the rows that result |
 //! | `grid` | One array with its shape, for the sample applications |
-//! | `model` | XGBoost, LightGBM and dense networks to the encoding of `ringfleet_abi::model` |
+//! | `model` | XGBoost, LightGBM, scikit-learn, ONNX and dense networks to the encoding of `ringfleet_abi::model` |
 //!
 //! CSV, JSON Lines and Parquet are read by `ringfleet-records`.
 
@@ -27,4 +27,7 @@ mod tests;
 pub use error::{Error, row_error_kind};
 pub use grid::import_grid;
 pub use import::{ImportOptions, Imported, import_bytes, import_file};
-pub use model::{Activation, ImportedModel, ModelOptions, import_model};
+pub use model::{
+    Activation, ImportedModel, ModelCheck, ModelOptions, ModelTarget, Precision, Rounds, describe_model, import_model,
+    import_target,
+};

@@ -60,7 +60,7 @@ fn handlers_score_as_the_library_that_trained_the_model() {
             }
         }
         fixture(&cluster, "multiclass.json")?;
-        expect(&cluster, "table put test.risk multiclass.json", 2, "multiclass models are not supported").await?;
+        expect(&cluster, "table put test.risk multiclass.json", 2, "it has 3 classes or outputs").await?;
         expect(&cluster, "table put test.risk relu.safetensors", 2, "which activation").await?;
         expect(&cluster, "describe set test.scorer", 0, "test.risk (version 3), test.zones (no version yet)").await?;
         cluster.stop().await

@@ -28,6 +28,24 @@ fn models() {
 }
 
 #[test]
+fn models_of_frames() {
+    let seeds = ["mixed.txt", "dart.json", "sklearn-boosting.json", "forest.onnx"].map(|name| format!("frames/{name}"));
+    let seeds = fixtures(seeds.each_ref().map(String::as_str));
+    let schema = TableSchema::new("scorer.model".to_owned(), 0, TableShape::Model { features: 64 });
+    let mut options = ImportOptions::default();
+    options.model = ModelOptions::default().missing(0.0);
+    options.model.category_values = true;
+    assert!(seeds.iter().all(|seed| import_bytes(seed, &schema, &options).is_ok()));
+    fuzz!(|plan| {
+        if let Err(error) = import_bytes(&feed(&seeds, &plan[..plan.len().min(1 + plan.len() % 16)]), &schema, &options)
+        {
+            let text = error.to_string();
+            assert!(text.lines().count() == 1 && !text.starts_with("the imported model is invalid"), "{text}");
+        }
+    });
+}
+
+#[test]
 fn arrays() {
     let seeds = fixtures(["zones.npy", "zones.npz", "zones-fortran-big-endian.npz", "zones.safetensors"]);
     let field = |name: &str, offset_bytes, shape| TypedField { name: name.to_owned(), offset_bytes, shape };

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from os import PathLike
-from typing import final
+from typing import TYPE_CHECKING, final
 
 from . import _native
 from ._convert import arrow_stream, column_names
+from ._models import ModelOptions, import_options
 from ._tables import (
     Activation,
     TableInfo,
@@ -34,6 +35,9 @@ from ._types import (
     take_event,
 )
 from ._unclosed import flush_when_dropped
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 
 def connect(
@@ -122,18 +126,22 @@ class Connection:
         note: str | None = None,
         activation: Activation | None = None,
         output_activation: Activation | None = None,
+        **model: Unpack[ModelOptions],
     ) -> TableVersion:
         """Uploads a new version of a shared table or model, and waits until handlers see it.
 
-        `data` is a path, a file's bytes, an array, a dict of arrays, a DataFrame or Arrow table, or a model of XGBoost
-        or LightGBM. The activations are those of a dense network.
+        `data` is a path, a file's bytes, an array, a dict of arrays, a DataFrame or Arrow table, or a model of XGBoost,
+        LightGBM, scikit-learn or ONNX. The activations are those of a dense network. With a `sample` of rows, a model
+        that does not score them as its library does is refused.
         """
-        source: object = as_file(data)
+        file = as_file(data)
+        options = import_options(data, file, model)
+        source: object = file
         if source is None:
             names = column_names(data)
             source = arrow_stream(data, None if names is None else self._native.table_columns(name, names).wait())
         note = default_note(data) if note is None else note
-        return table_version(*self._native.put_table(name, source, note, activation, output_activation).wait())
+        return table_version(*self._native.put_table(name, source, note, activation, output_activation, options).wait())
 
     def tables(self) -> list[TableInfo]:
         """Returns the shared tables that exist or that actor types declare."""

@@ -1,16 +1,15 @@
-"""Scores DataFrames with the built-in actor type `scorer`. Its model has a fixed width, so a narrower one is padded."""
+"""Scores tables with the built-in actor type `scorer`. Its model has a fixed width, so rows are padded."""
 
 from __future__ import annotations
 
-import json
-import re
 import secrets
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, final
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal, final
 
-from ._convert import column_names, is_a
-from ._errors import InvalidError, RefusedError
-from ._tables import as_file, default_note, xgboost_wrapper
+from ._errors import RefusedError
+from ._inputs import Inputs
+from ._models import ModelOptions, content, import_options
+from ._tables import as_file, default_note, table_version
 
 if TYPE_CHECKING:
     from ._blocking import Connection
@@ -20,71 +19,50 @@ _MODEL = "scorer.model"
 _BATCH_ROWS = 65_536
 
 
-def _padded(model: Any, width: int) -> tuple[bytes, int, list[str]]:
-    """The model's file with unused features up to `width`, its own number of features, and their names if it has any."""
-    if is_a(model, "xgboost", "XGBModel") or is_a(model, "xgboost", "Booster"):
-        is_booster = is_a(model, "xgboost", "Booster")
-        document = json.loads(model.save_raw("json") if is_booster else xgboost_wrapper(model, "json"))
-        learner = document["learner"]
-        count, names = int(learner["learner_model_param"]["num_feature"]), learner.get("feature_names", [])
-        learner["learner_model_param"]["num_feature"] = str(width)
-        learner["feature_names"] = []
-        return json.dumps(document).encode(), count, names
-    if is_a(model, "lightgbm", "LGBMModel") or is_a(model, "lightgbm", "Booster"):
-        names, text = getattr(model, "booster_", model).feature_name(), as_file(model)
-        assert isinstance(text, bytes)
-        text = re.sub(rb"(?m)^max_feature_idx=.*$", b"max_feature_idx=%d" % (width - 1), text, count=1)
-        is_unnamed = names == [f"Column_{at}" for at in range(len(names))]
-        return re.sub(rb"(?m)^feature_names=.*\n", b"", text, count=1), len(names), [] if is_unnamed else names
-    raise InvalidError(f"expected a model of XGBoost or LightGBM, not {default_note(model)}")
-
-
-def _numbers(frame: Any, name: str) -> Any:
-    """A column as an array of `float32`, with NaN for a null."""
-    import pyarrow
-
-    try:
-        column = frame[name]
-        column = pyarrow.array(column) if is_a(column, "pandas", "Series") else pyarrow.chunked_array(column)
-    except (TypeError, ValueError) as error:
-        raise InvalidError(f"column `{name}`: {error}") from error
-    types = pyarrow.types
-    if not any(is_it(column.type) for is_it in (types.is_integer, types.is_floating, types.is_boolean, types.is_null)):
-        raise InvalidError(f"column `{name}` holds {column.type}; pass numbers, and a category as its code in training")
-    return column.cast(pyarrow.float32(), safe=False).to_numpy(zero_copy_only=False)
-
-
 @final
 class Scorer:
-    """Puts a model of XGBoost or LightGBM into the cluster, for a set of the type `scorer`. Needs NumPy and PyArrow.
+    """Puts a tree model into the cluster, for a set of the type `scorer`. Needs NumPy and PyArrow.
 
-    `features` names the columns in the model's order; by default the model has their names.
+    `features` names the columns in the model's order; by default the model has their names. With a `sample` of rows,
+    a model that does not score them as its library does is refused. The other options are those of `put_table`.
     """
 
     def __init__(
-        self, cluster: Connection, model: object, *, features: Sequence[str] | None = None, set: str = "scorer"
+        self,
+        cluster: Connection,
+        model: object,
+        *,
+        features: Sequence[str] | None = None,
+        set: str = "scorer",
+        sample: object = None,
+        predictions: object = None,
+        tolerance: float | None = None,
+        missing: float | None = None,
+        rounds: Literal["best", "all"] | None = None,
+        categories: Mapping[str, Sequence[object]] | None = None,
+        category_values: bool | None = None,
     ) -> None:
         self._cluster, self._set = cluster, set
         self._width = cluster.table(_MODEL).features or 0
-        file, count, names = _padded(model, self._width)
-        if count > self._width:
-            raise InvalidError(f"the model has {count} features, but the cluster's `scorer` takes {self._width}")
-        self.features = list(names if features is None else features)
-        if len(self.features) != count:
-            raise InvalidError(f"the model has {count} features; name as many columns in `features`")
-        if self.features != names and sorted(self.features) == sorted(names):
-            raise InvalidError(f"`features` must be in the model's order: {', '.join(names)}")
-        self.version = cluster.put_table(_MODEL, file, note=default_note(model)).version
+        file = content(as_file(model))
+        self._inputs = Inputs(file, features, categories, category_values)
+        given = ModelOptions(
+            sample=sample, predictions=predictions, tolerance=tolerance, missing=missing, rounds=rounds
+        )
+        options = import_options(model, file, given, self._inputs)
+        put = cluster._native.put_table(_MODEL, file, default_note(model), None, None, options)
+        self.features = self._inputs.columns
+        self.version = table_version(*put.wait()).version
 
     def score(self, frame: Any) -> Any:
-        """Returns a NumPy array with the score of each row of a pandas or Polars DataFrame, or of a PyArrow table."""
+        """Returns a NumPy array with the score of each row.
+
+        `frame` is a pandas or Polars DataFrame, a PyArrow table, a NumPy array or a SciPy sparse matrix.
+        """
         import numpy
 
-        columns = column_names(frame) or []
-        for name in self.features:
-            if columns.count(name) != 1:
-                raise InvalidError(f"the table has {columns.count(name) or 'no'} columns named `{name}`")
-        values = [_numbers(frame, name) for name in self.features]
+        columns = self._inputs.numbers(self._inputs.select(frame))
+        values = [feature.narrowed(column) for feature, column in zip(self._inputs.features, columns, strict=True)]
         scores = numpy.empty(len(values[0]), numpy.float32)
         for start in range(0, len(scores), _BATCH_ROWS):
             rows = slice(start, start + _BATCH_ROWS)

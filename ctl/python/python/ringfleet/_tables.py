@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import json
-import math
 import os
 import warnings
 import zipfile
@@ -12,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal, TypeAlias
 
+from . import _sklearn
 from ._convert import is_a
 from ._errors import InvalidError
 
@@ -84,11 +84,15 @@ def as_file(data: Any) -> str | bytes | None:
     if isinstance(data, bytes | bytearray):
         return bytes(data)
     if is_a(data, "xgboost", "XGBModel"):
-        return xgboost_wrapper(data, "ubj")
+        return _xgboost_wrapper(data)
     if is_a(data, "xgboost", "Booster"):
         return bytes(data.save_raw("ubj"))
     if is_a(data, "lightgbm", "LGBMModel") or is_a(data, "lightgbm", "Booster"):
         return str(getattr(data, "booster_", data).model_to_string()).encode()
+    if is_a(data, "sklearn.base", "BaseEstimator"):
+        return _sklearn.as_json(data)
+    if is_a(data, "onnx", "ModelProto"):
+        return bytes(data.SerializeToString())
     is_column = (
         is_a(data, "pandas", "Series") or is_a(data, "polars", "Series") or is_a(data, "pyarrow", "ChunkedArray")
     )
@@ -103,18 +107,20 @@ def as_file(data: Any) -> str | bytes | None:
     elif isinstance(data, list | tuple) or hasattr(data, "__array__"):
         _write_array(file, data, "the array")
     else:
-        expected = "a path, an array, a dict of arrays, a DataFrame, or a model of XGBoost or LightGBM"
+        expected = (
+            "a path, an array, a dict of arrays, a DataFrame, or a model of XGBoost, LightGBM, scikit-learn or ONNX"
+        )
         raise InvalidError(f"expected {expected}, not {default_note(data)}")
     return file.getvalue()
 
 
-def xgboost_wrapper(model: Any, format: str) -> bytes:
-    if model.missing is not None and not math.isnan(model.missing):
-        raise InvalidError(f"the model takes {model.missing} for a missing value, but handlers use NaN")
+def _xgboost_wrapper(model: Any) -> bytes:
     booster = model.get_booster().copy()
-    # As in the wrapper's own file, this says that predictions end at the best round.
-    booster.set_attr(scikit_learn="{}")
-    return bytes(booster.save_raw(format))
+    # As in the wrapper's own file, this attribute says that predictions end at the best round.
+    booster.set_attr(
+        scikit_learn=json.dumps({"missing": "nan" if model.missing is None else str(float(model.missing))})
+    )
+    return bytes(booster.save_raw("ubj"))
 
 
 def _write_array(file: Any, value: Any, label: str) -> None:

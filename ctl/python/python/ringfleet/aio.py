@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from os import PathLike
-from typing import TypeVar, final
+from typing import TYPE_CHECKING, TypeVar, final
 
 from . import _native
 from ._convert import arrow_stream, column_names
+from ._models import ModelOptions, import_options
 from ._tables import (
     Activation,
     TableInfo,
@@ -39,6 +40,9 @@ from ._types import (
     take_event,
 )
 from ._unclosed import flush_when_dropped
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 __all__ = ["Connection", "Subscription", "TopicReader", "connect"]
 
@@ -138,18 +142,24 @@ class Connection:
         note: str | None = None,
         activation: Activation | None = None,
         output_activation: Activation | None = None,
+        **model: Unpack[ModelOptions],
     ) -> TableVersion:
         """Uploads a new version of a shared table or model, and waits until handlers see it.
 
-        `data` is a path, a file's bytes, an array, a dict of arrays, a DataFrame or Arrow table, or a model of XGBoost
-        or LightGBM. The activations are those of a dense network.
+        `data` is a path, a file's bytes, an array, a dict of arrays, a DataFrame or Arrow table, or a model of XGBoost,
+        LightGBM, scikit-learn or ONNX. The activations are those of a dense network. With a `sample` of rows, a model
+        that does not score them as its library does is refused.
         """
-        source: object = await asyncio.to_thread(as_file, data)
+        file = await asyncio.to_thread(as_file, data)
+        options = await asyncio.to_thread(import_options, data, file, model)
+        source: object = file
         if source is None:
             names = column_names(data)
             source = arrow_stream(data, None if names is None else await _run(self._native.table_columns(name, names)))
         note = default_note(data) if note is None else note
-        return table_version(*await _run(self._native.put_table(name, source, note, activation, output_activation)))
+        return table_version(
+            *await _run(self._native.put_table(name, source, note, activation, output_activation, options))
+        )
 
     async def tables(self) -> list[TableInfo]:
         """Returns the shared tables that exist or that actor types declare."""

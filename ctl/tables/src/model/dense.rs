@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use ringfleet_abi::model::{BLOCK, DENSE, STEPS_MAX, WIDTH_MAX};
 use ringfleet_records::{excerpt, names};
 
-use super::{Activation, Header, ImportedModel, ModelOptions, check_features};
+use super::target::Input;
+use super::trained::{Body, Feature, Link, Trained};
+use super::{Activation, Header, ModelOptions};
 use crate::arrays::{Array, Container, Source};
 use crate::element::{Dtype, Number};
 use crate::error::{Result, refuse};
@@ -18,16 +20,25 @@ struct Layer<'a> {
     bias: Option<&'a Array>,
 }
 
-pub(super) fn import(
-    container: Container,
-    source: &mut dyn Source,
-    features: usize,
-    options: &ModelOptions,
-) -> Result<ImportedModel> {
+/// The bits of a layer's numbers. The weights are a row of inputs for each output.
+struct Weights {
+    inputs: usize,
+    outputs: usize,
+    weights: Vec<u32>,
+    biases: Vec<u32>,
+}
+
+/// At least one layer.
+pub(super) struct Network {
+    layers: Vec<Weights>,
+    hidden: Activation,
+}
+
+pub(super) fn read(container: Container, source: &mut dyn Source, options: &ModelOptions) -> Result<Trained> {
     let arrays = container.arrays(source)?;
     let layers = layers(&arrays)?;
     let order = names::list(&layers.iter().map(|layer| layer.name).collect::<Vec<_>>());
-    let (Some(first), Some(last)) = (layers.first(), layers.last()) else { refuse!("it has no layers") };
+    let Some(features) = layers.first().map(|first| first.inputs) else { refuse!("it has no layers") };
     for (before, layer) in layers.iter().zip(&layers[1..]) {
         if layer.inputs != before.outputs {
             refuse!(
@@ -39,39 +50,59 @@ pub(super) fn import(
             );
         }
     }
-    if last.outputs != 1 {
-        refuse!(
-            "multi-output networks are not supported; the last layer, `{}`, has {} outputs",
-            last.name,
-            last.outputs
-        );
-    }
-    check_features(first.inputs, &[], features)?;
+    super::check_width(features)?;
     if options.activation.is_none() && layers.len() > 1 {
         refuse!("the file does not say which activation follows the hidden layers; give one, such as relu");
     }
     let [hidden, output] = [options.activation, options.output].map(|given| given.unwrap_or(Activation::Identity));
 
     let steps = layers.iter().map(|layer| (layer.outputs.next_multiple_of(BLOCK) * (layer.inputs + 1)) as u64).sum();
-    let mut words = Header { features, output, base: 0.0, scale: 1.0 }.words(DENSE, steps, layers.len())?;
-    for (at, layer) in layers.iter().enumerate() {
-        let activation = if at + 1 < layers.len() { hidden } else { Activation::Identity };
-        words.extend([layer.inputs as u32, layer.outputs as u32, activation.name_and_code().1, 0]);
+    super::check_steps(steps)?;
+    let mut network = Network { layers: Vec::new(), hidden };
+    for layer in &layers {
         let weights = values(layer.weight, source)?;
         let biases = layer.bias.map(|bias| values(bias, source)).transpose()?.unwrap_or_default();
-        for start in (0..layer.outputs).step_by(BLOCK) {
-            words.extend((start..start + BLOCK).map(|row| biases.get(row).copied().unwrap_or(0)));
-            for input in 0..layer.inputs {
-                words.extend(
-                    (start..start + BLOCK).map(|row| weights.get(row * layer.inputs + input).copied().unwrap_or(0)),
-                );
-            }
-        }
+        network.layers.push(Weights { inputs: layer.inputs, outputs: layer.outputs, weights, biases });
     }
     let widths: String = layers.iter().map(|layer| format!("-{}", layer.outputs)).collect();
     let hidden = if layers.len() > 1 { format!(" ({order}), {hidden}") } else { String::new() };
     let description = format!("dense network {features}{widths}{hidden}, output {output}");
-    Ok(ImportedModel { words, description, feature_names: Vec::new() })
+    Ok(Trained::new(description, vec![Feature::default(); features], Body::Dense(network), Link::Each(output)))
+}
+
+impl Network {
+    pub(super) fn outputs(&self) -> usize {
+        self.layers.last().map_or(0, |last| last.outputs)
+    }
+
+    /// The network of one output. A feature of the handler that it does not take has weights of zero.
+    pub(super) fn encode(&self, header: &Header, inputs: &[Input], output: usize) -> Result<Vec<u32>> {
+        let (mut body, mut steps) = (Vec::<u32>::new(), 0);
+        for (at, layer) in self.layers.iter().enumerate() {
+            let is_last = at + 1 == self.layers.len();
+            let (rows, activation) =
+                if is_last { (output..output + 1, Activation::Identity) } else { (0..layer.outputs, self.hidden) };
+            let columns: Vec<Option<usize>> = match at {
+                0 => {
+                    (0..header.features).map(|position| inputs.iter().position(|it| it.position == position)).collect()
+                }
+                _ => (0..layer.inputs).map(Some).collect(),
+            };
+            body.extend([columns.len() as u32, rows.len() as u32, activation.name_and_code().1, 0]);
+            for start in rows.clone().step_by(BLOCK) {
+                let block = || (start..start + BLOCK).map(|row| Some(row).filter(|row| rows.contains(row)));
+                body.extend(block().map(|row| row.and_then(|row| layer.biases.get(row)).unwrap_or(&0)));
+                for column in &columns {
+                    body.extend(
+                        block()
+                            .map(|row| row.zip(*column).map_or(0, |(row, at)| layer.weights[row * layer.inputs + at])),
+                    );
+                }
+                steps += (BLOCK * (columns.len() + 1)) as u64;
+            }
+        }
+        Ok([header.words(DENSE, steps, self.layers.len())?, body].concat())
+    }
 }
 
 /// In the natural order of their names.

@@ -2,14 +2,21 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringfleet_abi::model::{CATEGORICAL, FEATURE_SHIFT, GROUP, HAS_CATEGORIES, NEGATE, NODES_MAX, TREES};
+use ringfleet_abi::model::{
+    CATEGORICAL, CATEGORIES_MAX, FEATURE_SHIFT, GROUP, HAS_CATEGORIES, NEGATE, NODES_MAX, TREES,
+};
 
 use super::Header;
+use super::rewrite::Appended;
 use crate::error::{Result, refuse};
 
 /// The most words of all sets of categories. One set may need 2 MiB for a single large category.
 const SET_WORDS_MAX: usize = 1 << 22;
 
+/// The most nodes that a reader makes. Trees with several outputs are copied for each, so the size of the file does not bound them.
+const READ_NODES_MAX: usize = 8 * NODES_MAX;
+
+#[derive(Clone)]
 pub(super) enum Node {
     Leaf(f32),
     /// Goes to `yes` if the feature passes the test, and else to `no`. Several splits may share a child.
@@ -22,10 +29,38 @@ pub(super) enum Node {
     },
 }
 
+#[derive(Clone)]
 pub(super) enum Test {
+    /// Becomes [`Test::AtLeast`] before the tree is encoded.
+    Above(f64),
     AtLeast(f32),
     /// A bit for each category.
     Among(Vec<u32>),
+}
+
+impl Node {
+    /// Numbers above the threshold go right.
+    pub(super) fn above(feature: usize, threshold: f64, nan_goes_right: bool, [left, right]: [usize; 2]) -> Self {
+        if threshold == f64::INFINITY {
+            let test = Test::AtLeast(f32::NEG_INFINITY);
+            return Self::Split { feature, test, nan_passes: !nan_goes_right, no: right, yes: left };
+        }
+        Self::Split { feature, test: Test::Above(threshold), nan_passes: nan_goes_right, no: left, yes: right }
+    }
+
+    /// Where a split sends this value of its feature.
+    pub(super) fn child(&self, value: f32) -> usize {
+        let Self::Split { test, nan_passes, no, yes, .. } = self else { unreachable!("a leaf has no children") };
+        let passes = match test {
+            _ if value.is_nan() => *nan_passes,
+            Test::Above(threshold) => f64::from(value) > *threshold,
+            Test::AtLeast(bound) => value >= *bound,
+            Test::Among(set) => {
+                value >= 0.0 && set.get(value as usize / 32).is_some_and(|word| word >> (value as usize % 32) & 1 != 0)
+            }
+        };
+        if passes { *yes } else { *no }
+    }
 }
 
 /// A tree whose root is its first node, and whose paths all end in a leaf.
@@ -35,7 +70,7 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    pub(super) fn new(nodes: Vec<Node>, features: usize) -> Result<Self> {
+    pub(super) fn new(mut nodes: Vec<Node>, features: usize) -> Result<Self> {
         let (mut is_entered, mut depths) = (vec![false; nodes.len()], vec![None; nodes.len()]);
         let mut stack = vec![(0, false)];
         while let Some((at, is_leaving)) = stack.pop() {
@@ -49,6 +84,9 @@ impl Tree {
                 Some(Node::Split { test: Test::AtLeast(bound), .. }) if bound.is_nan() => {
                     refuse!("node {at} has the threshold NaN")
                 }
+                Some(Node::Split { test: Test::Above(threshold), .. }) if threshold.is_nan() => {
+                    refuse!("node {at} has the threshold NaN")
+                }
                 Some(&Node::Split { no, yes, .. }) if is_leaving => {
                     depths[at] = depths[no].max(depths[yes]).map(|depth: u32| depth + 1);
                 }
@@ -60,14 +98,44 @@ impl Tree {
                 }
             }
         }
+        // Pruning leaves nodes behind, which may hold anything.
+        nodes
+            .iter_mut()
+            .zip(&depths)
+            .filter(|(_, depth)| depth.is_none())
+            .for_each(|(node, _)| *node = Node::Leaf(0.0));
         Ok(Self { depth: depths[0].unwrap_or(0), nodes })
+    }
+
+    pub(super) fn nodes(&self) -> &[Node] {
+        &self.nodes
+    }
+
+    /// Replaces each node. The replacement may have descendants of its own, which it appends.
+    pub(super) fn rewritten(
+        self,
+        features: usize,
+        mut replace: impl FnMut(Node, &mut Appended) -> Result<Node>,
+    ) -> Result<Self> {
+        let (mut nodes, mut more) = (Vec::new(), Appended { first: self.nodes.len(), nodes: Vec::new() });
+        for node in self.nodes {
+            nodes.push(replace(node, &mut more)?);
+            count_nodes(&mut 0, more.nodes.len())?;
+        }
+        nodes.append(&mut more.nodes);
+        Self::new(nodes, features)
     }
 }
 
 /// `200 trees of depth up to 6`
-pub(super) fn describe(trees: &[Tree]) -> String {
-    let depth = trees.iter().map(|tree| tree.depth).max().unwrap_or(0);
-    format!("{} tree{} of depth up to {depth}", trees.len(), if trees.len() == 1 { "" } else { "s" })
+pub(super) fn describe<'a>(trees: impl Iterator<Item = &'a Tree>) -> String {
+    let (count, depth) = trees.fold((0, 0), |(count, depth), tree| (count + 1, tree.depth.max(depth)));
+    format!("{count} tree{} of depth up to {depth}", if count == 1 { "" } else { "s" })
+}
+
+/// Trees that grow leaf by leaf differ much in depth, and a group takes the steps of its deepest.
+pub(super) fn sort_by_depth(trees: &mut [Tree]) {
+    trees.sort_by_key(|tree| std::cmp::Reverse(tree.depth));
 }
 
 /// The leaves are added in the order of `trees`.
@@ -126,6 +194,7 @@ impl<'a> Writer<'a> {
                             flags = HAS_CATEGORIES;
                             (self.add_set(set)?, CATEGORICAL | if nan_passes { NEGATE } else { 0 }, [no, yes])
                         }
+                        Test::Above(_) => unreachable!("the trees have been rewritten"),
                         Test::AtLeast(bound) if !nan_passes => (bound.to_bits(), 0, [no, yes]),
                         Test::AtLeast(f32::NEG_INFINITY) => (0, 0, [yes, yes]),
                         // NaN always takes the first child, and `x < bound` is `-x >= next_up(-bound)`.
@@ -152,6 +221,32 @@ impl<'a> Writer<'a> {
         self.set_positions.insert(set, position);
         Ok(position)
     }
+}
+
+pub(super) fn count_nodes(total: &mut usize, more: usize) -> Result<()> {
+    *total += more;
+    if *total > READ_NODES_MAX {
+        refuse!("it has more than {NODES_MAX} nodes; train a smaller model");
+    }
+    Ok(())
+}
+
+/// A bit for each category.
+pub(super) fn set_of(categories: &[usize]) -> Vec<u32> {
+    let mut set = vec![0; categories.iter().max().unwrap_or(&0) / 32 + 1];
+    categories.iter().for_each(|category| set[category / 32] |= 1 << (category % 32));
+    set
+}
+
+/// The same for categories from a file. `words` counts those of all its sets.
+pub(super) fn checked_set(categories: &[usize], words: &mut usize) -> Result<Vec<u32>> {
+    let largest = categories.iter().copied().max().unwrap_or(0);
+    if largest >= CATEGORIES_MAX as usize {
+        refuse!("category {largest} is not below {CATEGORIES_MAX}");
+    }
+    *words += largest / 32 + 1;
+    check_set_words(*words)?;
+    Ok(set_of(categories))
 }
 
 pub(super) fn check_set_words(words: usize) -> Result<()> {

@@ -6,7 +6,8 @@ use std::str::FromStr;
 use ringfleet_abi::model::CATEGORIES_MAX;
 
 use super::forest::{self, Node, Test, Tree};
-use super::{Activation, Header, ImportedModel, check_features};
+use super::trained::{Doubt, Link, Sum, Trained};
+use super::{Activation, ModelOptions, lightgbm_features};
 use crate::error::{Error, Result, refuse};
 
 /// LightGBM takes a feature of at most this magnitude for zero.
@@ -32,17 +33,19 @@ impl Section<'_> {
     }
 }
 
-pub(super) fn import(text: &str, features: usize) -> Result<ImportedModel> {
+pub(super) fn read(text: &str, options: &ModelOptions) -> Result<Trained> {
+    let Some((text, tail)) = text.split_once("end of trees") else {
+        refuse!("it is truncated: the line `end of trees` is missing")
+    };
     let (head, sections) = split(text)?;
-    if let classes @ 2.. = head.count("num_class")? {
-        refuse!("multiclass models are not supported; it has {classes} classes");
+    let line = |name: &str| head.0.get(name).copied().unwrap_or_default();
+    let count = head.count("max_feature_idx")? + 1;
+    let (features, category_lists) =
+        lightgbm_features::read(count, line("feature_names"), line("feature_infos"), tail)?;
+    let classes = head.count("num_class")?;
+    if !(1..=sections.len().max(1)).contains(&classes) || !sections.len().is_multiple_of(classes) {
+        refuse!("it has {} trees for {classes} classes", sections.len());
     }
-    let mut feature_names: Vec<String> =
-        head.0.get("feature_names").into_iter().flat_map(|names| names.split(' ')).map(str::to_owned).collect();
-    if feature_names.iter().enumerate().all(|(at, name)| *name == format!("Column_{at}")) {
-        feature_names.clear();
-    }
-    check_features(head.count("max_feature_idx")? + 1, &feature_names, features)?;
     if let Some(listed) = head.0.get("tree_sizes").map(|sizes| sizes.split_ascii_whitespace().count())
         && listed != sections.len()
     {
@@ -50,28 +53,35 @@ pub(super) fn import(text: &str, features: usize) -> Result<ImportedModel> {
     }
 
     let objective = head.0.get("objective").copied().unwrap_or("custom");
-    let (output, mut scale) = output_of(objective)?;
+    let (link, mut scale) = link_of(objective)?;
     let is_averaged = head.0.contains_key("average_output");
     if is_averaged {
-        scale /= sections.len().max(1) as f64;
+        scale /= (sections.len() / classes).max(1) as f64;
     }
-    let (mut trees, mut set_words) = (Vec::new(), 0);
+    let (mut sums, mut set_words): (Vec<Sum>, _) = ((0..classes).map(|_| Sum::default()).collect(), 0);
     for (at, tree) in sections.iter().enumerate() {
-        let read = read_tree(tree, features, &mut set_words);
-        trees.push(read.map_err(|error| error.at(format_args!("tree {at}")))?);
+        let read = read_tree(tree, count, &mut set_words);
+        sums[at % classes].trees.push(read.map_err(|error| error.at(format_args!("tree {at}")))?);
     }
-    // Trees grow leaf by leaf and differ much in depth, and a group takes the steps of its deepest.
-    trees.sort_by_key(|tree| std::cmp::Reverse(tree.depth));
-    let name = objective.split(' ').next().unwrap_or_default();
-    Ok(ImportedModel {
-        words: forest::encode(&Header { features, output, base: 0.0, scale: scale as f32 }, &trees)?,
-        description: format!(
-            "LightGBM {name}, {}{}",
-            forest::describe(&trees),
-            if is_averaged { ", averaged" } else { "" }
-        ),
-        feature_names,
-    })
+    sums.iter_mut().for_each(|sum| forest::sort_by_depth(&mut sum.trees));
+    // As for a softmax, two classes give the probability of the second.
+    if classes == 2 && link == Link::Each(Activation::Sigmoid) {
+        sums.remove(0);
+    }
+    let library = format!("LightGBM {}", objective.split(' ').next().unwrap_or_default());
+    let mut model =
+        Trained { scale, compares_f64: true, category_lists, ..Trained::of_trees(&library, features, sums, link)? };
+    model.description += if is_averaged { ", averaged" } else { "" };
+    let placed = model.features.iter().filter(|feature| !feature.categories.is_empty()).count();
+    let unplaced = model.category_lists.iter().filter(|list| !list.is_empty()).count().saturating_sub(placed);
+    if unplaced > options.categories.len() && !options.is_encoded {
+        let text = format!(
+            "it does not say which features {unplaced} of its lists of categories belong to, so the handler must pass their codes \
+             in training; the option `categories` gives them"
+        );
+        model.doubts.push((Doubt::Other, text));
+    }
+    Ok(model)
 }
 
 /// The header and the trees.
@@ -79,7 +89,6 @@ fn split(text: &str) -> Result<(Section<'_>, Vec<Section<'_>>)> {
     let (mut head, mut trees) = (Section::default(), Vec::new());
     for line in text.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty()) {
         match line.split_once('=').unwrap_or((line, "")) {
-            ("end of trees", _) => return Ok((head, trees)),
             ("Tree", _) => trees.push(Section::default()),
             (name, value) => {
                 if trees.last_mut().unwrap_or(&mut head).0.insert(name, value).is_some() {
@@ -88,21 +97,23 @@ fn split(text: &str) -> Result<(Section<'_>, Vec<Section<'_>>)> {
             }
         }
     }
-    refuse!("it is truncated: the line `end of trees` is missing")
+    Ok((head, trees))
 }
 
-/// The activation, and the factor of its argument.
-fn output_of(objective: &str) -> Result<(Activation, f64)> {
+/// The link, and the factor of its argument.
+fn link_of(objective: &str) -> Result<(Link, f64)> {
     let (name, parameter) = objective.split_once(' ').unwrap_or((objective, ""));
-    let sigmoid = parameter.strip_prefix("sigmoid:").and_then(|factor| factor.parse().ok());
-    Ok(match (name, parameter, sigmoid) {
+    let sigmoid = parameter.split(' ').find_map(|it| it.strip_prefix("sigmoid:")?.parse().ok());
+    let (activation, factor) = match (name, parameter, sigmoid) {
         ("regression" | "regression_l1" | "huber" | "fair" | "quantile" | "mape", "", _) => (Activation::Identity, 1.0),
         ("lambdarank" | "rank_xendcg" | "custom", "", _) => (Activation::Identity, 1.0),
         ("poisson" | "gamma" | "tweedie", "", _) => (Activation::Exp, 1.0),
         ("cross_entropy", "", _) => (Activation::Sigmoid, 1.0),
-        ("binary", _, Some(factor)) => (Activation::Sigmoid, factor),
+        ("binary" | "multiclassova", _, Some(factor)) => (Activation::Sigmoid, factor),
+        ("multiclass", ..) => return Ok((Link::Softmax, 1.0)),
         _ => refuse!("LightGBM's objective `{}` is not supported", ringfleet_records::excerpt(objective)),
-    })
+    };
+    Ok((Link::Each(activation), factor))
 }
 
 /// The splits keep their numbers, and the leaves follow them.
@@ -179,20 +190,12 @@ impl Split {
 
     /// Numbers above the threshold go right.
     fn above(self, threshold: f64, nan_goes_right: bool) -> Node {
-        let Self { feature, left, right } = self;
-        if threshold == f64::INFINITY {
-            let test = Test::AtLeast(f32::NEG_INFINITY);
-            return Node::Split { feature, test, nan_passes: !nan_goes_right, no: right, yes: left };
-        }
-        let nearest = threshold as f32;
-        let bound = if threshold.abs() <= ZERO.into() {
-            if threshold < 0.0 { -ZERO } else { ZERO.next_up() }
-        } else if f64::from(nearest) > threshold {
-            nearest
-        } else {
-            nearest.next_up()
+        let threshold = match threshold.abs() <= ZERO.into() {
+            true if threshold < 0.0 => f64::from(-ZERO).next_down(),
+            true => ZERO.into(),
+            false => threshold,
         };
-        Node::Split { feature, test: Test::AtLeast(bound), nan_passes: nan_goes_right, no: left, yes: right }
+        Node::above(self.feature, threshold, nan_goes_right, [self.left, self.right])
     }
 
     /// Zero and NaN go to the side where the threshold would not send zero. That makes four ranges, which two levels tell apart.

@@ -1,8 +1,21 @@
 //! Models in the formats of their libraries, to the encoding that handlers score with.
+//!
+//! A reader gives a `Trained` model. `target` matches its features with the handler's, `thresholds` and `rewrite` change its trees to
+//! take those, and `forest` or `dense` encodes it. `check` then scores the user's rows with the encoded words.
 
+mod check;
 mod dense;
 mod forest;
+mod json;
 mod lightgbm;
+mod lightgbm_features;
+mod onnx;
+mod options;
+mod rewrite;
+mod sklearn;
+mod target;
+mod thresholds;
+mod trained;
 mod ubjson;
 mod xgboost;
 
@@ -11,19 +24,27 @@ use std::io::Cursor;
 use std::str::FromStr;
 
 use ringfleet_abi::model::{self as abi, STEPS_MAX};
+use serde_json::{Value, json};
 
+pub use self::options::{ModelCheck, ModelOptions, Precision, Rounds};
+pub use self::target::ModelTarget;
+use self::target::{Input, Passed};
+use self::thresholds::Cuts;
+use self::trained::{Body, Link, Trained};
 use crate::arrays::Container;
 use crate::error::{Error, Result, refuse};
 
 /// Signatures of files that users may expect to work, and what to do instead.
-const UNSUPPORTED: [(&[u8], &str); 11] = [
-    (b"\x80", "it is a Python pickle; save the model with `save_model`, or its weights as safetensors"),
+const UNSUPPORTED: [(&[u8], &str); 10] = [
+    (
+        b"\x80",
+        "it is a Python pickle; save the model with `save_model`, as ONNX or as safetensors, or put it from Python",
+    ),
     (b"binf", "it is in XGBoost's old binary format; save it under a name that ends in .json or .ubj"),
     (b"booster[", "it is a dump of XGBoost, which lacks the objective; write the model with `save_model`"),
     (b"[", "it is a JSON array, as from XGBoost's `dump_model`; write the model with `save_model`"),
     (b"CBM1", "CatBoost models are not supported"),
     (b"\x89HDF", "HDF5 files are not supported; save the weights as safetensors"),
-    (b"\x08", "ONNX models are not supported; save the weights as safetensors"),
     (b"\x1f\x8b", "it is compressed with gzip; decompress it first"),
     (b"\x28\xb5\x2f\xfd", "it is compressed with zstd; decompress it first"),
     (b"\xff\xfe", "it is UTF-16 text; save it as UTF-8"),
@@ -79,36 +100,15 @@ impl FromStr for Activation {
     }
 }
 
-/// What the file of a dense network does not say. Tree models take none of it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ModelOptions {
-    /// Follows each layer but the last. Required if there are several layers.
-    pub activation: Option<Activation>,
-    /// Follows the last layer. By default nothing does.
-    pub output: Option<Activation>,
-}
-
-impl ModelOptions {
-    /// Sets the activation of the hidden layers.
-    #[must_use]
-    pub fn activation(self, activation: Activation) -> Self {
-        Self { activation: Some(activation), ..self }
-    }
-
-    /// Sets the activation of the last layer.
-    #[must_use]
-    pub fn output(self, output: Activation) -> Self {
-        Self { output: Some(output), ..self }
-    }
-}
-
 /// A model that is ready for a `Model<N>`.
 #[derive(Clone)]
 pub struct ImportedModel {
     words: Vec<u32>,
     description: String,
     feature_names: Vec<String>,
+    codes: Vec<(String, Vec<String>)>,
+    warnings: Vec<String>,
+    checked_rows: usize,
 }
 
 impl ImportedModel {
@@ -124,10 +124,28 @@ impl ImportedModel {
         &self.description
     }
 
-    /// The names of its features in the order that a handler passes them. Empty if the file has none.
+    /// The names of its features in the order that a handler passes them. Empty if neither the file nor the handler has any.
     #[must_use]
     pub fn feature_names(&self) -> &[String] {
         &self.feature_names
+    }
+
+    /// The features that a handler passes as codes, each with its categories in the order of their codes.
+    #[must_use]
+    pub fn codes(&self) -> &[(String, Vec<String>)] {
+        &self.codes
+    }
+
+    /// Why its scores may differ from the library's.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// The number of rows on which [`ModelOptions::check`] has found the library's predictions.
+    #[must_use]
+    pub fn checked_rows(&self) -> usize {
+        self.checked_rows
     }
 
     /// How many of an invocation's 131,072 steps one score takes.
@@ -153,44 +171,136 @@ impl fmt::Debug for ImportedModel {
     }
 }
 
-/// Imports a model of so many features from the content of its file: XGBoost's JSON or UBJSON, LightGBM's text, or the weights of a
-/// dense network as safetensors or `.npz`.
+/// Imports a model of so many features from the content of its file: XGBoost's JSON or UBJSON, LightGBM's text, an ONNX tree ensemble, or
+/// the weights of a dense network as safetensors or `.npz`.
 ///
 /// # Errors
-/// The file is damaged, the model has another number of features, or it is of a kind or size that is not supported.
+/// The file is damaged, the model has another number of features, it is of a kind or size that is not supported, or it fails its check.
 pub fn import_model(bytes: &[u8], features: usize, options: &ModelOptions) -> Result<ImportedModel> {
-    if !(1..=abi::FEATURES_MAX).contains(&features) {
-        refuse!("a model has 1 to {} features, not {features}", abi::FEATURES_MAX);
-    }
-    let model = match Container::of(bytes) {
-        Some(container) => dense::import(container, &mut Cursor::new(bytes), features, options)?,
-        None => import_trees(bytes, features, options)?,
-    };
-    abi::check(&model.words, features).map_err(|problem| Error::new(problem).at("the imported model is invalid"))?;
-    Ok(model)
+    import_target(bytes, &ModelTarget::plain(features), options)
 }
 
-fn import_trees(bytes: &[u8], features: usize, options: &ModelOptions) -> Result<ImportedModel> {
+/// As [`import_model`], for a handler that may name its features.
+///
+/// # Errors
+/// As there, or the model needs a feature that the handler lacks.
+pub fn import_target(bytes: &[u8], target: &ModelTarget, options: &ModelOptions) -> Result<ImportedModel> {
+    check_width(target.features)?;
+    let built = build(bytes, target, options)?;
+    let (checked_rows, settled) = match &options.check {
+        Some(check) => check::run(&built, check, options, |options| build(bytes, target, options))?,
+        None => (0, Vec::new()),
+    };
+    let doubts = built.trained.doubts.into_iter().filter(|(doubt, _)| !settled.contains(doubt));
+    let warnings = doubts.map(|(_, text)| ringfleet_records::escape_controls(&text)).collect();
+    Ok(ImportedModel { warnings, checked_rows, ..built.model })
+}
+
+/// What the Python package needs to turn a table's columns into features, as JSON. Thresholds and bounds are the bits of their floats.
+///
+/// # Errors
+/// The file is damaged, or of a kind that is not supported.
+pub fn describe_model(bytes: &[u8]) -> Result<Value> {
+    let options = ModelOptions::default().encoded();
+    let model = match Container::of(bytes) {
+        Some(_) => read(bytes, &options.clone().activation(Activation::Identity))?,
+        None => read(bytes, &options)?,
+    };
+    let cuts = if model.compares_f64 {
+        thresholds::cuts(&model, &options)
+    } else {
+        vec![Cuts::default(); model.features.len()]
+    };
+    let feature = |(feature, cuts): (&trained::Feature, Cuts)| {
+        json!({
+            "name": feature.name, "categories": feature.categories, "takes_values": feature.takes_values, "garbled": feature.garbled,
+            "thresholds": cuts.thresholds.into_iter().map(f64::to_bits).collect::<Vec<_>>(),
+            "bounds": cuts.bounds.into_iter().map(f32::to_bits).collect::<Vec<_>>(),
+        })
+    };
+    let features: Vec<Value> = model.features.iter().zip(cuts).map(feature).collect();
+    let library = model.description.split(' ').next();
+    Ok(
+        json!({ "library": library, "features": features, "outputs": model.outputs(), "category_lists": model.category_lists }),
+    )
+}
+
+/// An encoded model, and what it was made from.
+struct Built {
+    model: ImportedModel,
+    trained: Trained,
+    inputs: Vec<Input>,
+    cuts: Vec<Cuts>,
+}
+
+fn build(bytes: &[u8], target: &ModelTarget, options: &ModelOptions) -> Result<Built> {
+    let mut trained = read(bytes, options)?;
+    trained.complete(options)?;
+    trained.missing = options.missing.map(f32::from_bits).or(trained.missing);
+    let inputs = target.bind(&mut trained, options)?;
+    let cuts = thresholds::cuts(&trained, options);
+    thresholds::add_doubts(&mut trained, &cuts, options);
+    rewrite::apply(&mut trained, &inputs, &cuts, target.features)?;
+
+    let words = encode(&trained, target, &inputs)?;
+    abi::check(&words, target.features).map_err(|problem| Error::new(problem).at("the imported model is invalid"))?;
+    let feature_names = if target.declared.is_empty() { trained.names() } else { target.names() };
+    let is_coded = |at: &usize| inputs[*at].passed == Passed::Plain && !trained.features[*at].categories.is_empty();
+    let codes = (0..inputs.len())
+        .filter(is_coded)
+        .map(|at| (trained.label(at), trained.features[at].categories.clone()))
+        .collect();
+    let marker = trained.missing.filter(|marker| !marker.is_nan()).map(|marker| format!(", {marker} is missing"));
+    let description = trained.description.clone() + &marker.unwrap_or_default();
+    let model = ImportedModel { words, description, feature_names, codes, warnings: Vec::new(), checked_rows: 0 };
+    Ok(Built { model, trained, inputs, cuts })
+}
+
+fn read(bytes: &[u8], options: &ModelOptions) -> Result<Trained> {
     let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes).trim_ascii_start();
-    let model = match text {
-        [] => refuse!("it is empty"),
-        [b'{', b'L' | b'l' | b'I' | b'i' | b'U', ..] => xgboost::import(&ubjson::parse(text)?, features)?,
-        [b'{', ..] => {
-            let parsed = ringfleet_records::json::parse_exact(&String::from_utf8_lossy(text));
-            xgboost::import(&parsed.map_err(|error| Error::new(error).at("it is not valid JSON"))?, features)?
+    let model = match (Container::of(bytes), text) {
+        (Some(container), _) => dense::read(container, &mut Cursor::new(bytes), options)?,
+        (_, []) => refuse!("it is empty"),
+        (_, [b'{', b'L' | b'l' | b'I' | b'i' | b'U', ..]) => xgboost::read(&ubjson::parse(text)?, options)?,
+        (_, [b'{', ..]) => {
+            let parsed = ringfleet_records::json::parse_exact::<Value>(&String::from_utf8_lossy(text));
+            let document = parsed.map_err(|error| Error::new(error).at("it is not valid JSON"))?;
+            if document[sklearn::MARK].is_null() {
+                xgboost::read(&document, options)?
+            } else {
+                sklearn::read(&document)?
+            }
         }
-        [b't', b'r', b'e', b'e', next, ..] if next.is_ascii_whitespace() => {
-            lightgbm::import(&String::from_utf8_lossy(text), features)?
+        (_, [b't', b'r', b'e', b'e', next, ..]) if next.is_ascii_whitespace() => {
+            lightgbm::read(&String::from_utf8_lossy(text), options)?
         }
+        (_, [0x08, ..]) => onnx::read(text)?,
         _ => match UNSUPPORTED.iter().find(|(signature, _)| text.starts_with(signature)) {
             Some((_, advice)) => refuse!("{advice}"),
-            None => refuse!("it is not a model of XGBoost (JSON or UBJSON) or LightGBM (text), nor safetensors"),
+            None => refuse!("it is not a model of XGBoost (JSON or UBJSON), LightGBM (text) or ONNX, nor safetensors"),
         },
     };
-    if *options != ModelOptions::default() {
-        refuse!("a tree model takes no activation or output, because its objective decides them");
+    match model.body {
+        Body::Trees(_) if options.activation.is_some() || options.output.is_some() => {
+            refuse!("a tree model takes no activation or output, because its objective decides them")
+        }
+        Body::Dense(_) if options.missing.is_some() || !options.categories.is_empty() => {
+            refuse!("a dense network has no missing values or categories")
+        }
+        _ if options.rounds.is_some() && !model.description.starts_with("XGBoost") => {
+            refuse!("only a file of XGBoost has rounds after the best")
+        }
+        _ => check_width(model.features.len()).map(|()| model),
     }
-    Ok(model)
+}
+
+fn encode(model: &Trained, target: &ModelTarget, inputs: &[Input]) -> Result<Vec<u32>> {
+    let Link::Each(output) = model.link else { refuse!("it is a softmax of one class") };
+    let header = |base| Header { features: target.features, output, base, scale: model.scale as f32 };
+    match &model.body {
+        Body::Trees(sums) => forest::encode(&header(sums[0].base), &sums[0].trees),
+        Body::Dense(network) => network.encode(&header(0.0), inputs, 0),
+    }
 }
 
 /// What comes before the trees or layers. The score is `output(scale * (base + sum))`.
@@ -203,9 +313,7 @@ struct Header {
 
 impl Header {
     fn words(&self, kind: u32, steps: u64, count: usize) -> Result<Vec<u32>> {
-        if steps > u64::from(STEPS_MAX) {
-            refuse!("a score takes {steps} steps, and a handler may take {STEPS_MAX}; train a smaller model");
-        }
+        check_steps(steps)?;
         if !self.base.is_finite() || !self.scale.is_finite() {
             refuse!("its base score or scale is not a finite number");
         }
@@ -214,11 +322,16 @@ impl Header {
     }
 }
 
-fn check_features(found: usize, names: &[String], wanted: usize) -> Result<()> {
-    if found != wanted {
-        let names =
-            if names.is_empty() { String::new() } else { format!(" ({})", ringfleet_records::names::list(names)) };
-        refuse!("it has {found} features{names}, but the table takes {wanted}");
+fn check_steps(steps: u64) -> Result<()> {
+    if steps > u64::from(STEPS_MAX) {
+        refuse!("a score takes {steps} steps, and a handler may take {STEPS_MAX}; train a smaller model");
+    }
+    Ok(())
+}
+
+fn check_width(features: usize) -> Result<()> {
+    if !(1..=abi::FEATURES_MAX).contains(&features) {
+        refuse!("a model has 1 to {} features, not {features}", abi::FEATURES_MAX);
     }
     Ok(())
 }

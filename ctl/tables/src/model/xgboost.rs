@@ -1,57 +1,179 @@
 //! XGBoost's `save_model`, after it has been parsed as JSON or UBJSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ringfleet_abi::model::CATEGORIES_MAX;
 use serde_json::Value;
 
 use super::forest::{self, Node, Test, Tree};
-use super::{Activation, Header, ImportedModel, check_features};
-use crate::error::{Error, Result, refuse};
+use super::json::{flag, float, index, items, list, member, text};
+use super::trained::{Doubt, Feature, Link, Sum, Trained};
+use super::{Activation, ModelOptions, Rounds};
+use crate::error::{Result, refuse};
 
-pub(super) fn import(document: &Value, features: usize) -> Result<ImportedModel> {
+/// The thresholds with which `hist` and `exact` split a feature that is 1 wherever it is not missing.
+const ONE_HOT_THRESHOLDS: [f32; 2] = [2.00001, -9.536_743e-7];
+
+/// Bounds what a damaged file can make us allocate.
+const OUTPUTS_MAX: usize = 1 << 12;
+
+pub(super) fn read(document: &Value, options: &ModelOptions) -> Result<Trained> {
     let learner = &document["learner"];
     let (parameters, booster) = (&learner["learner_model_param"], &learner["gradient_booster"]);
-    match booster["name"].as_str() {
+    let model = match booster["name"].as_str() {
         None if document["tree_info"].is_array() => {
             refuse!("it is from LightGBM's `dump_model`; write the model with `save_model`")
         }
         None => refuse!("it is JSON, but not a model from XGBoost's `save_model`"),
-        Some("gbtree") if booster["weight_drop"].is_null() && booster["model"]["weight_drop"].is_null() => {}
-        Some("gbtree") => refuse!("XGBoost's booster `dart` is not supported, only `gbtree`"),
-        Some(other) => refuse!("XGBoost's booster `{other}` is not supported, only `gbtree`"),
-    }
-    if let Some(classes @ 2..) = index(&parameters["num_class"]) {
-        refuse!("multiclass models are not supported; it has {classes} classes");
-    }
-    if let Some(outputs @ 2..) = index(&parameters["num_target"]) {
-        refuse!("multi-output models are not supported; it has {outputs} outputs");
-    }
-    let names = learner["feature_names"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let feature_names: Vec<String> = names.map(str::to_owned).collect();
-    check_features(member(parameters, "num_feature", index)?, &feature_names, features)?;
-
-    let objective = member(&learner["objective"], "name", Value::as_str)?;
-    let output = output_of(objective)?;
-    // Since release 3.1 it is a list with a value for each output.
-    let base_score = member(parameters, "base_score", |it| it.as_str()?.trim_matches(['[', ']']).parse::<f32>().ok())?;
-    let base = match output {
-        Activation::Sigmoid => -(1.0 / base_score - 1.0).ln(),
-        Activation::Exp => base_score.ln(),
-        _ => base_score,
+        Some("gbtree") => &booster["model"],
+        Some("dart") => &booster["gbtree"]["model"],
+        Some(other) => refuse!("XGBoost's booster `{other}` is not supported, only `gbtree` and `dart`"),
     };
+    let features = features(learner, model)?;
+    let objective = member(&learner["objective"], "name", Value::as_str)?;
+    let link = if objective.starts_with("multi:soft") { Link::Softmax } else { Link::Each(output_of(objective)?) };
+    let mut sums = bases(parameters, link)?;
 
-    let (used, note) = used_trees(learner)?;
-    let (mut trees, mut set_words) = (Vec::new(), 0);
-    for (at, tree) in used.iter().enumerate() {
-        let read = read_tree(tree, features, &mut set_words);
-        trees.push(read.map_err(|error| error.at(format_args!("tree {at}")))?);
+    let trees = member(model, "trees", Value::as_array)?;
+    let groups = list(model, "tree_info", index)
+        .or_else(|error| if sums.len() == 1 { Ok(vec![0; trees.len()]) } else { Err(error) })?;
+    let weights = match [booster, model].into_iter().find(|it| !it["weight_drop"].is_null()) {
+        Some(dart) => list(dart, "weight_drop", float)?,
+        None => vec![1.0; trees.len()],
+    };
+    if groups.len() != trees.len() || weights.len() != trees.len() {
+        refuse!(
+            "it has {} trees, but lists {} outputs and {} weights for them",
+            trees.len(),
+            groups.len(),
+            weights.len()
+        );
     }
-    Ok(ImportedModel {
-        words: forest::encode(&Header { features, output, base, scale: 1.0 }, &trees)?,
-        description: format!("XGBoost {objective}, {}{note}", forest::describe(&trees)),
-        feature_names,
-    })
+    let wrapper = &learner["attributes"]["scikit_learn"];
+    let best = best_trees(learner, model, sums.len()).filter(|best| *best < trees.len());
+    if options.rounds == Some(Rounds::Best) && learner["attributes"]["best_iteration"].is_null() {
+        refuse!("it has no best round, because it was not stopped early");
+    }
+    let ends_at_best = options.rounds.map_or(!wrapper.is_null(), |rounds| rounds == Rounds::Best);
+    let (mut set_words, mut nodes) = (0, 0);
+    for (at, tree) in trees.iter().enumerate().take(best.filter(|_| ends_at_best).unwrap_or(usize::MAX)) {
+        let added = add_tree(tree, (groups[at], weights[at]), features.len(), &mut sums, [&mut set_words, &mut nodes]);
+        added.map_err(|error| error.at(format_args!("tree {at}")))?;
+    }
+
+    let mut trained = Trained::of_trees(&format!("XGBoost {objective}"), features, sums, link)?;
+    // Wrappers wrote their parameters up to release 1, and the Python package adds this one.
+    let parameters = wrapper.as_str().and_then(|it| ringfleet_records::json::parse_exact::<Value>(it).ok());
+    trained.missing = parameters.and_then(|it| float(&it["missing"]));
+    if best.is_some() {
+        trained.description +=
+            if ends_at_best { ", up to the best round" } else { ", including rounds after the best" };
+    }
+    if best.is_some() && !ends_at_best && options.rounds.is_none() {
+        let text = "it was stopped early, and scores with all rounds as Python's `Booster` does, while R ends at the best; \
+                    set the option `rounds` to best or all";
+        trained.doubts.push((Doubt::Rounds, text.to_owned()));
+    }
+    if options.missing.is_none() {
+        trained.doubts.extend(doubt_of_missing(&trained));
+    }
+    if model["cats"].is_null() && !trained.names().is_empty() {
+        mark_unknown_categories(&mut trained, options);
+    }
+    Ok(trained)
+}
+
+fn features(learner: &Value, model: &Value) -> Result<Vec<Feature>> {
+    let count = member(&learner["learner_model_param"], "num_feature", index)?;
+    super::check_width(count)?;
+    let mut features = vec![Feature::default(); count];
+    let names = items(&learner["feature_names"], text).unwrap_or_default();
+    if ![0, count].contains(&names.len()) {
+        refuse!("it has {count} features, but {} names", names.len());
+    }
+    features.iter_mut().zip(names).for_each(|(feature, name)| feature.name = name);
+    // Since release 3.1, the categories of a DataFrame.
+    for (feature, stored) in features.iter_mut().zip(model["cats"]["enc"].as_array().into_iter().flatten()) {
+        if stored["offsets"].is_null() {
+            feature.categories = list(stored, "values", text)?;
+            continue;
+        }
+        let (offsets, bytes) =
+            (list(stored, "offsets", index)?, list(stored, "values", |it| Some(it.as_i64()? as u8))?);
+        // For pandas, XGBoost 3.2 counts characters where it should count bytes, and cuts the last names off.
+        if !bytes.is_ascii() {
+            feature.garbled = Some((offsets.len().saturating_sub(1), bytes));
+            continue;
+        }
+        let name = |ends: &[usize]| Some(String::from_utf8_lossy(bytes.get(ends[0]..ends[1])?).into_owned());
+        let Some(names) = offsets.windows(2).map(name).collect() else { refuse!("its categories are cut short") };
+        feature.categories = names;
+    }
+    Ok(features)
+}
+
+/// An empty sum for each output.
+fn bases(parameters: &Value, link: Link) -> Result<Vec<Sum>> {
+    let outputs = index(&parameters["num_class"]).max(index(&parameters["num_target"])).unwrap_or(1).max(1);
+    // Since release 3.1 it is a list with a value for each output.
+    let parse = |text: &str| text.trim_matches(['[', ']']).split(',').map(|it| it.trim().parse().ok()).collect();
+    let scores: Vec<f32> = member(parameters, "base_score", |it| parse(it.as_str()?))?;
+    if outputs > OUTPUTS_MAX || ![1, outputs].contains(&scores.len()) {
+        refuse!("it has {} base scores for {outputs} outputs", scores.len());
+    }
+    let base = |score: &f32| match link {
+        Link::Each(Activation::Sigmoid) => -(1.0 / score - 1.0).ln(),
+        Link::Each(Activation::Exp) => score.ln(),
+        _ => *score,
+    };
+    Ok(scores.iter().cycle().take(outputs).map(|score| Sum { base: base(score), trees: Vec::new() }).collect())
+}
+
+/// If nothing was missing in training, all numeric splits send NaN the same way, and all others left. A sparse matrix has no names of features.
+fn doubt_of_missing(model: &Trained) -> Option<(Doubt, String)> {
+    let (mut sides, mut one_hot) = (BTreeSet::new(), BTreeSet::new());
+    for node in model.nodes() {
+        if let Node::Split { feature, test: Test::AtLeast(bound), nan_passes, .. } = node {
+            sides.insert(*nan_passes);
+            one_hot.extend(ONE_HOT_THRESHOLDS.contains(bound).then_some(*feature));
+        } else if let Node::Split { nan_passes: true, .. } = node {
+            sides.extend([false, true]);
+        }
+    }
+    let sparse =
+        "if it was trained on a sparse matrix, whose zeros XGBoost takes for missing, set the option `missing` to 0";
+    match model.missing {
+        Some(0.0) => None,
+        _ if !one_hot.is_empty() => {
+            Some((Doubt::Sparse, format!("it only asks whether {} is missing; {sparse}", model.labels(one_hot))))
+        }
+        _ if sides.len() < 2 => None,
+        Some(_) if model.names().is_empty() => {
+            Some((Doubt::Sparse, format!("it has learnt from missing values; {sparse}")))
+        }
+        Some(_) => None,
+        None => {
+            let text = "it has learnt from missing values, and the file does not say what marked them; \
+                        set the option `missing` to nan, to the marker, or to 0 for a sparse matrix";
+            Some((Doubt::Marker, text.to_owned()))
+        }
+    }
+}
+
+/// Before release 3.1, a model of a DataFrame has only codes.
+fn mark_unknown_categories(model: &mut Trained, options: &ModelOptions) {
+    let tested = model.nodes().filter_map(|node| match node {
+        Node::Split { feature, test: Test::Among(_), .. } => Some(*feature),
+        _ => None,
+    });
+    let tested: BTreeSet<usize> = tested.collect();
+    if tested.len() > options.categories.len() && !options.is_encoded {
+        let text = format!(
+            "the file does not tell the categories of {}, so the handler must pass their codes in training, and NaN for a null; \
+             the option `categories` gives them",
+            model.labels(tested)
+        );
+        model.doubts.push((Doubt::Other, text));
+    }
 }
 
 fn output_of(objective: &str) -> Result<Activation> {
@@ -72,23 +194,24 @@ fn output_of(objective: &str) -> Result<Activation> {
     })
 }
 
-/// After early stopping, the scikit-learn wrappers predict with the trees up to the best round, and a `Booster` with all.
-fn used_trees(learner: &Value) -> Result<(&[Value], &'static str)> {
-    let (attributes, model) = (&learner["attributes"], &learner["gradient_booster"]["model"]);
-    let trees = member(model, "trees", Value::as_array)?;
-    let per_round = index(&model["gbtree_model_param"]["num_parallel_tree"]).unwrap_or(1).max(1);
-    let best = index(&attributes["best_iteration"]).map(|round| round.saturating_add(1).saturating_mul(per_round));
-    Ok(match best.filter(|best| *best < trees.len()) {
-        None => (trees, ""),
-        Some(_) if attributes["scikit_learn"].is_null() => (trees, ", including rounds after the best"),
-        Some(best) => (&trees[..best], ", up to the best round"),
-    })
+/// The number of trees up to the best round, after early stopping.
+fn best_trees(learner: &Value, model: &Value, outputs: usize) -> Option<usize> {
+    let rounds = index(&learner["attributes"]["best_iteration"])?.saturating_add(1);
+    let parallel = index(&model["gbtree_model_param"]["num_parallel_tree"]).unwrap_or(1).max(1);
+    match model["iteration_indptr"].as_array() {
+        Some(starts) => index(starts.get(rounds)?),
+        None => Some(rounds.saturating_mul(parallel).saturating_mul(outputs)),
+    }
 }
 
-fn read_tree(tree: &Value, features: usize, set_words: &mut usize) -> Result<Tree> {
-    if index(&tree["tree_param"]["size_leaf_vector"]).is_some_and(|size| size > 1) {
-        refuse!("multi-output trees are not supported");
-    }
+/// A tree belongs to one output, or has a vector in each leaf and is copied for each.
+fn add_tree(
+    tree: &Value,
+    (output, weight): (usize, f32),
+    features: usize,
+    sums: &mut [Sum],
+    [set_words, nodes]: [&mut usize; 2],
+) -> Result<()> {
     let (left, right) = (list(tree, "left_children", Value::as_i64)?, list(tree, "right_children", Value::as_i64)?);
     let (tested, conditions) = (list(tree, "split_indices", index)?, list(tree, "split_conditions", float)?);
     let default_left = list(tree, "default_left", flag)?;
@@ -98,19 +221,41 @@ fn read_tree(tree: &Value, features: usize, set_words: &mut usize) -> Result<Tre
     if lengths != [left.len(); 5] {
         refuse!("its lists differ in length");
     }
-    let mut sets = if is_categorical.contains(&true) { read_sets(tree, set_words)? } else { BTreeMap::new() };
-    let node = |at: usize| {
-        let (Ok(no), Ok(yes)) = (usize::try_from(left[at]), usize::try_from(right[at])) else {
-            return Node::Leaf(conditions[at]);
-        };
-        let test = if is_categorical[at] {
-            Test::Among(sets.remove(&at).unwrap_or_default())
-        } else {
-            Test::AtLeast(conditions[at])
-        };
-        Node::Split { feature: tested[at], test, nan_passes: !default_left[at], no, yes }
+    let sets = if is_categorical.contains(&true) { read_sets(tree, set_words)? } else { BTreeMap::new() };
+    let size = index(&tree["tree_param"]["size_leaf_vector"]).unwrap_or(1).max(1);
+    let Some(sums) = sums.get_mut(output..).and_then(|sums| sums.get_mut(..size)) else {
+        refuse!("it has values for an output that the model lacks")
     };
-    Tree::new((0..left.len()).map(node).collect(), features)
+    // Since release 3.2 the vectors have a list of their own, and a leaf's right child is its position there.
+    let is_listed = !tree["leaf_weights"].is_null();
+    let vectors = if size == 1 {
+        Vec::new()
+    } else {
+        list(tree, if is_listed { "leaf_weights" } else { "base_weights" }, float)?
+    };
+    for (output, sum) in sums.iter_mut().enumerate() {
+        forest::count_nodes(nodes, left.len() + sets.values().map(Vec::len).sum::<usize>())?;
+        let leaf = |at: usize| match size {
+            1 => Some(conditions[at]),
+            _ => vectors
+                .chunks_exact(size)
+                .nth(if is_listed { right[at].try_into().ok()? } else { at })
+                .map(|it| it[output]),
+        };
+        let node = |at: usize| {
+            let (Ok(no), Ok(yes)) = (usize::try_from(left[at]), usize::try_from(right[at])) else {
+                return Node::Leaf(leaf(at).unwrap_or(f32::NAN) * weight);
+            };
+            let test = if is_categorical[at] {
+                Test::Among(sets.get(&at).cloned().unwrap_or_default())
+            } else {
+                Test::AtLeast(conditions[at])
+            };
+            Node::Split { feature: tested[at], test, nan_passes: !default_left[at], no, yes }
+        };
+        sum.trees.push(Tree::new((0..left.len()).map(node).collect(), features)?);
+    }
+    Ok(())
 }
 
 /// The categories that go right, by node.
@@ -121,37 +266,7 @@ fn read_sets(tree: &Value, set_words: &mut usize) -> Result<BTreeMap<usize, Vec<
     for (at, node) in nodes.into_iter().enumerate() {
         let segment = || all.get(*starts.get(at)?..)?.get(..*sizes.get(at)?);
         let Some(categories) = segment() else { refuse!("the categories of node {node} are missing") };
-        let largest = categories.iter().copied().max().unwrap_or(0);
-        if largest >= CATEGORIES_MAX as usize {
-            refuse!("category {largest} is not below {CATEGORIES_MAX}");
-        }
-        *set_words += largest / 32 + 1;
-        forest::check_set_words(*set_words)?;
-        let mut set = vec![0; largest / 32 + 1];
-        categories.iter().for_each(|category| set[category / 32] |= 1 << (category % 32));
-        sets.insert(node, set);
+        sets.insert(node, forest::checked_set(categories, set_words)?);
     }
     Ok(sets)
-}
-
-fn member<'a, T>(object: &'a Value, name: &str, read: impl FnOnce(&'a Value) -> Option<T>) -> Result<T> {
-    read(&object[name]).ok_or_else(|| Error::new(format_args!("`{name}` is missing or invalid")))
-}
-
-fn list<T>(object: &Value, name: &str, read: fn(&Value) -> Option<T>) -> Result<Vec<T>> {
-    member(object, name, |items| items.as_array()?.iter().map(read).collect())
-}
-
-/// Parameters are strings.
-fn index(value: &Value) -> Option<usize> {
-    value.as_str().map_or_else(|| value.as_u64()?.try_into().ok(), |text| text.parse().ok())
-}
-
-/// From JSON it is still text, so that it is rounded only once.
-fn float(value: &Value) -> Option<f32> {
-    value.as_str().map_or_else(|| Some(value.as_f64()? as f32), |text| text.parse().ok())
-}
-
-fn flag(value: &Value) -> Option<bool> {
-    value.as_bool().or_else(|| value.as_u64().filter(|number| *number <= 1).map(|number| number == 1))
 }

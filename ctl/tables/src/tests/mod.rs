@@ -1,5 +1,6 @@
 //! The files in `fixtures/` come from the libraries themselves, through `fixtures/make.py`.
 
+mod frames;
 mod models;
 mod rows;
 

@@ -113,10 +113,9 @@ fn dense_networks_predict_as_scikit_learn_does() {
 #[test]
 fn unsupported_tree_models_are_refused_by_name() {
     for (name, words) in [
-        ("multiclass.json", "multiclass models are not supported; it has 3 classes"),
-        ("multiclass.txt", "multiclass models are not supported; it has 3 classes"),
-        ("two-outputs.json", "multi-output models"),
-        ("dart.json", "booster `dart`"),
+        ("multiclass.json", "it has 3 classes or outputs, but the table takes 1"),
+        ("multiclass.txt", "it has 3 classes or outputs, but the table takes 1"),
+        ("two-outputs.json", "it has 2 classes or outputs"),
         ("linear.json", "booster `gblinear`"),
         ("hinge.json", "objective `binary:hinge`"),
         ("linear.txt", "linear trees"),
@@ -143,7 +142,7 @@ fn unsupported_networks_are_refused_by_name() {
     assert_refused(network(&[("conv.weight", &[4, 1, 3])]), "convolutions are not supported; `conv.weight`");
     assert_refused(network(&[("a.weight", &[1, 7]), ("norm.weight", &[7])]), "normalisation layers");
     assert_refused(network(&[("lstm.weight_ih_l0", &[4, 7])]), "`lstm.weight_ih_l0` is not the `weight` or `bias`");
-    assert_refused(network(&[("a.weight", &[3, 7])]), "multi-output networks");
+    assert_refused(network(&[("a.weight", &[3, 7])]), "it has 3 classes or outputs");
     assert_refused(network(&[("a.weight", &[257, 7]), ("b.weight", &[1, 257])]), "1 to 256 outputs");
     assert_refused(network(&[("a.weight", &[1, 6])]), "it has 6 features, but the table takes 7");
     assert_refused(network(&[("a.weight", &[1, 7]), ("a.bias", &[2])]), "`a.bias` has shape [2]");
@@ -162,7 +161,11 @@ fn unsupported_networks_are_refused_by_name() {
 fn damaged_models_are_refused() {
     for name in ["logistic.json", "regression.ubj", "zero-is-missing.txt", "relu.safetensors"] {
         let bytes = fixture(name);
-        let options = ModelOptions { activation: name.starts_with("relu").then_some(Activation::Relu), output: None };
+        let options = name
+            .starts_with("relu")
+            .then_some(Activation::Relu)
+            .into_iter()
+            .fold(ModelOptions::default(), ModelOptions::activation);
         assert!(import_model(&bytes, FEATURES, &options).is_ok());
         for end in (0..bytes.len() - 1).rev().skip(1).step_by(bytes.len() / 12) {
             assert!(import_model(&bytes[..end], FEATURES, &options).is_err(), "{name} up to {end}");
