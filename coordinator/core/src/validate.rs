@@ -9,7 +9,7 @@ use ringfleet_control::limits::{
     MESSAGES_MAX, NAME_BYTES_MAX, SETS_AT_ONCE_MAX, TYPES_MAX,
 };
 use ringfleet_control::spans::PROVENANCE_MS;
-use ringfleet_control::tables::{TABLES_MAX, TypeTables};
+use ringfleet_control::tables::{FEATURE_BYTES_MAX, TABLES_MAX, TableSchema, TypeTables};
 use ringfleet_control::tenants::{local_name, tenant_of};
 use ringfleet_control::{
     DeviceReport, Durability, Keys, LinkReport, MessageReport, NodeProfile, Refusal, RefusalCode, Restart,
@@ -173,13 +173,20 @@ pub(crate) fn provenance(provenance_ms: Option<u64>) -> Result<(), Refusal> {
     }
 }
 
-pub(crate) fn tables(types: &[TypeTables]) -> Result<(), Refusal> {
+pub(crate) fn tables(types: &[TypeTables], rules: crate::Rules) -> Result<(), Refusal> {
     let tables = || types.iter().flat_map(|ty| &ty.tables);
     if tables().count() > 4 * TABLES_MAX || tables().any(|table| table.row_bytes() == 0) {
         return refuse(
             RefusalCode::LimitExceeded,
             "the node declares too many tables, or one with empty rows".to_owned(),
         );
+    }
+    if rules >= crate::Rules::V4 {
+        within(
+            "bytes of names of features and categories",
+            tables().map(TableSchema::feature_bytes).sum(),
+            FEATURE_BYTES_MAX,
+        )?;
     }
     tables().try_for_each(|table| name("table name", &table.name))
 }

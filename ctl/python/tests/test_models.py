@@ -26,7 +26,7 @@ from sklearn import ensemble, pipeline, preprocessing, tree
 SEED = int(os.environ.get("RINGFLEET_SEED", "0"))
 CASES = range(int(os.environ.get("RINGFLEET_MODEL_CASES", "24")))
 ROWS, HELD = 400, 60
-TASKS = ["regression", "positive", "binary"]
+TASKS = ["regression", "positive", "binary", "classes", "classes", "targets"]
 EXACT: dict[str, Any] = {"n_estimators": 1, "learning_rate": 1, "n_jobs": 1}
 EXACT_LIGHTGBM = EXACT | {"min_data_per_group": 1, "cat_smooth": 0, "cat_l2": 0, "verbose": -1}
 EXACT_XGBOOST = EXACT | {"reg_lambda": 0, "enable_categorical": True}

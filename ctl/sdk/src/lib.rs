@@ -49,10 +49,25 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 /// Shared tables and models: what the client takes and returns, and their import from files.
 pub mod tables {
     pub use ringfleet_client::tables::{
-        NewTable, SwitchInfo, SwitchPhase, TableError, TableInfo, TableSchema, TableShape, TableVersion,
+        ModelFeature, NewTable, SwitchInfo, SwitchPhase, TableError, TableInfo, TableSchema, TableShape, TableVersion,
     };
     pub use ringfleet_tables::{
         Activation, Error as ImportError, ImportOptions, Imported, ImportedModel, ModelCheck, ModelOptions, Precision,
         Rounds, import_bytes, import_file, import_model,
     };
+
+    /// As [`import_model`], with the names, categories and outputs that a handler's `Model` or `MultiModel` declares.
+    ///
+    /// # Errors
+    /// As there, or the model needs a feature that the handler lacks.
+    pub fn import_for(
+        model: impl ringfleet_actor::AnyTable,
+        bytes: &[u8],
+        options: &ModelOptions,
+    ) -> Result<ImportedModel, ImportError> {
+        let table = model.descriptor();
+        let shape = TableShape::Model { features: table.features().unwrap_or(0) as u32 };
+        let schema = TableSchema::new(table.name().to_owned(), table.layout_hash(), shape);
+        ringfleet_tables::import_declared(bytes, &schema.declaring(table.named_features(), table.outputs()), options)
+    }
 }

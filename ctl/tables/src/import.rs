@@ -129,16 +129,25 @@ pub fn import_file(path: impl AsRef<Path>, schema: &TableSchema, options: &Impor
 /// It does not fit the schema.
 pub fn import_bytes(bytes: &[u8], schema: &TableSchema, options: &ImportOptions) -> Result<Imported> {
     match (&schema.shape, Container::of(bytes)) {
-        (TableShape::Model { features }, _) => {
+        (TableShape::Model { .. }, _) => {
             if *options != (ImportOptions { model: options.model.clone(), ..ImportOptions::default() }) {
                 refuse!("the table is a model, which takes no options for columns or text");
             }
-            let model = import_target(bytes, &ModelTarget::of_table(&schema.name, *features as usize), &options.model)?;
+            let model = import_declared(bytes, schema, &options.model)?;
             Ok(Imported { warnings: model.warnings().to_vec(), content: Content::Model(model) })
         }
         (_, Some(container)) => of_arrays(container, &mut Cursor::new(bytes), schema, options),
         (_, None) => import_file(spool(&mut Cursor::new(bytes))?, schema, options),
     }
+}
+
+/// As [`import_model`](crate::import_model), for a model's schema.
+///
+/// # Errors
+/// It does not fit the schema.
+pub fn import_declared(bytes: &[u8], schema: &TableSchema, options: &ModelOptions) -> Result<ImportedModel> {
+    let TableShape::Model { features } = schema.shape else { refuse!("table `{}` is no model", schema.name) };
+    import_target(bytes, &ModelTarget::of_table(schema, features as usize)?, options)
 }
 
 /// Arrays need random access, and a stream's format is known only after its first bytes are gone.

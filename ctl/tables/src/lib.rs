@@ -26,8 +26,5 @@ mod tests;
 
 pub use error::{Error, row_error_kind};
 pub use grid::import_grid;
-pub use import::{ImportOptions, Imported, import_bytes, import_file};
-pub use model::{
-    Activation, ImportedModel, ModelCheck, ModelOptions, ModelTarget, Precision, Rounds, describe_model, import_model,
-    import_target,
-};
+pub use import::{ImportOptions, Imported, import_bytes, import_declared, import_file};
+pub use model::{Activation, ImportedModel, ModelCheck, ModelOptions, Precision, Rounds, describe_model, import_model};

@@ -5,7 +5,7 @@
 //!
 //! | Words | Content |
 //! |---|---|
-//! | 0 to 7 | [`MAGIC`], [`TREES`] or [`DENSE`], features, steps, the output's activation, base, scale, count |
+//! | 0 to 7 | [`MAGIC`], [`TREES`], [`DENSE`] or [`SEVERAL`], features, steps, the output's activation, base, scale, count |
 //!
 //! The score is `activation(scale * (base + sum))`, where `sum` adds the trees' leaves in order or is the network's output.
 //!
@@ -27,17 +27,27 @@
 //! **Dense networks** have `count` layers. Each begins with its inputs, outputs, activation and 0. For each [`BLOCK`] of outputs follow
 //! their biases, and then their weights for each input. The last block is padded with zeroes, and the last layer has one output.
 
+mod outputs;
+mod signature;
+
+pub use self::outputs::{outputs, scores};
+pub use self::signature::{signature, signature_of};
+
 /// The first word: `RFM1`.
 pub const MAGIC: u32 = u32::from_le_bytes(*b"RFM1");
 /// The kind of an ensemble of decision trees.
 pub const TREES: u32 = 1;
 /// The kind of a dense network.
 pub const DENSE: u32 = 2;
+/// The kind of a model with several outputs, which is a model of another kind for each.
+pub const SEVERAL: u32 = 3;
 /// Words before the part that depends on the kind.
 pub const HEADER_WORDS: usize = 8;
 
 /// The most features of a model.
 pub const FEATURES_MAX: usize = 1 << 10;
+/// The most outputs of a model.
+pub const OUTPUTS_MAX: usize = 256;
 /// The most steps that all `ctx.score` calls of one invocation take (C9). A step visits a node or multiplies by a weight.
 pub const STEPS_MAX: u32 = 1 << 17;
 
@@ -71,6 +81,8 @@ pub const EXP: u32 = 2;
 pub const RELU: u32 = 3;
 /// The hyperbolic tangent.
 pub const TANH: u32 = 4;
+/// `exp(x)` divided by its sum over all outputs. Only [`SEVERAL`] has it.
+pub const SOFTMAX: u32 = 5;
 
 const CHILD_MASK: u32 = (1 << FEATURE_SHIFT) - 1;
 
@@ -84,10 +96,11 @@ pub fn check(words: &[u32], features: usize) -> Result<(), &'static str> {
     };
     ensure(magic == MAGIC, "it does not begin like a model")?;
     ensure(own_features as usize == features && features <= FEATURES_MAX, "it has another number of features")?;
-    ensure(activation <= TANH, "its activation is unknown")?;
+    ensure(activation <= TANH || kind == SEVERAL, "its activation is unknown")?;
     let counted = match kind {
         TREES => Forest::split(body, count as usize).ok_or("its trees are cut short")?.check(features)?,
         DENSE => check_layers(body, count, features)?,
+        SEVERAL => outputs::check(words, activation, count as usize, features)?,
         _ => return Err("its kind is unknown"),
     };
     ensure(counted == u64::from(steps), "its header has the wrong number of steps")?;
@@ -104,7 +117,7 @@ pub fn steps(words: &[u32]) -> Option<u32> {
 /// Scores one feature vector.
 ///
 /// # Panics
-/// It may if [`check`] has not accepted the model for this many features.
+/// It may if [`check`] has not accepted the model for this many features, or if it has several [`outputs()`].
 #[must_use]
 pub fn score(words: &[u32], features: &[f32]) -> f32 {
     let (&[_, kind, _, _, activation, base, scale, count], body) = words.split_first_chunk().expect("a checked model");
@@ -113,7 +126,10 @@ pub fn score(words: &[u32], features: &[f32]) -> f32 {
         TREES => Forest::split(body, count as usize).expect("a checked model").sum(base, features),
         _ => base + network(body, count, features),
     };
-    let score = activate(activation, f32::from_bits(scale) * margin);
+    canonical(activate(activation, f32::from_bits(scale) * margin))
+}
+
+fn canonical(score: f32) -> f32 {
     if score.is_nan() { f32::from_bits(0x7fc0_0000) } else { score }
 }
 

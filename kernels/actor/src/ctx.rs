@@ -14,7 +14,7 @@ use crate::fault::Fault;
 use crate::message::{AnyMessage, envelope, header, is_bulk};
 use crate::plain::Plain;
 use crate::sends::{SendBuffer, Target};
-use crate::table::{AnyTable, Model, Rows, Table, TableData};
+use crate::table::{AnyTable, Model, MultiModel, Rows, Table, TableData};
 
 /// The context of one handler invocation. Inside a handler, write its calls without `?`: the macro propagates their faults.
 #[derive(Debug)]
@@ -279,10 +279,31 @@ impl<'a> Ctx<'a> {
     /// 131,072 steps together. Both fail the actor.
     #[inline]
     pub fn score<const N: usize>(&self, model: Model<N>, features: &[f32; N]) -> Result<f32, Fault> {
+        Ok(model::score(self.model_words(model, 1)?, features))
+    }
+
+    /// As [`Ctx::score`], for a model with several outputs.
+    ///
+    /// # Errors
+    /// As there.
+    #[inline]
+    pub fn scores<const N: usize, const K: usize>(
+        &self,
+        model: MultiModel<N, K>,
+        features: &[f32; N],
+    ) -> Result<[f32; K], Fault> {
+        let mut scores = [0.0; K];
+        model::scores(self.model_words(model, K)?, features, &mut scores);
+        Ok(scores)
+    }
+
+    /// Counts the model's steps.
+    #[inline]
+    fn model_words(&self, model: impl AnyTable, outputs: usize) -> Result<&[u32], Fault> {
         let words = TableData::find(self.tables, model).map_or(&[][..], |data| bytemuck::cast_slice(data.bytes()));
-        let steps = self.model_steps.get().saturating_add(model::steps(words).ok_or(Fault::OutOfBounds)?);
-        self.model_steps.set(steps);
-        if steps > model::STEPS_MAX { Err(Fault::OutOfFuel) } else { Ok(model::score(words, features)) }
+        let steps = model::steps(words).filter(|_| model::outputs(words) <= outputs).ok_or(Fault::OutOfBounds)?;
+        self.model_steps.set(self.model_steps.get().saturating_add(steps));
+        if self.model_steps.get() > model::STEPS_MAX { Err(Fault::OutOfFuel) } else { Ok(words) }
     }
 
     /// Fails the actor with an application-defined code. Inside a handler, the call returns from the handler at once.

@@ -103,7 +103,7 @@ pub use plain::{FieldDescriptor, FieldType, Plain, VariantDescriptor};
 pub use ringfleet_abi::{ActorId, ActorKey, Combiner, Envelope, Flags, Hlc, SetId};
 pub use ringfleet_macros::{actor, device_fn, handlers, message, plain};
 pub use sends::{SendBuffer, Target};
-pub use table::{AnyTable, Model, Table, TableData, TableDescriptor};
+pub use table::{AnyTable, Category, Model, MultiModel, Table, TableData, TableDescriptor};
 
 /// The imports for a file that defines actors.
 pub mod prelude {

@@ -31,6 +31,8 @@
 
 #![allow(unsafe_code, reason = "views a table's validated bytes as its rows")]
 
+mod models;
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::ptr::NonNull;
@@ -39,6 +41,8 @@ use std::sync::Arc;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::model;
 
+use self::models::Features;
+pub use self::models::{Category, MultiModel};
 use crate::bounded::Bounded;
 use crate::plain::{FieldDescriptor, FieldType, Plain, fnv, layout_hash};
 
@@ -57,6 +61,7 @@ pub struct Table<T> {
 pub struct Model<const N: usize> {
     name: &'static str,
     key: Key,
+    features: Features,
 }
 
 /// Data of one key has been validated for every table of that key.
@@ -105,7 +110,11 @@ impl<const N: usize> Model<N> {
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         assert!(N >= 1 && N <= model::FEATURES_MAX, "a model has 1 to 1,024 features");
-        Self { name, key: Key::new(name, 4, fnv(model::MAGIC as u64, &(N as u64).to_le_bytes())) }
+        Self {
+            name,
+            key: Key::new(name, 4, fnv(model::MAGIC as u64, &(N as u64).to_le_bytes())),
+            features: Features::NONE,
+        }
     }
 }
 
@@ -123,7 +132,7 @@ impl<T> fmt::Debug for Table<T> {
     }
 }
 
-/// A [`Table`] or a [`Model`].
+/// A [`Table`], a [`Model`] or a [`MultiModel`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a table or model",
     note = "declare `const NAME: Table<Row> = Table::new(\"name\");`"
@@ -161,7 +170,15 @@ impl<T: Plain> AnyTable for Table<T> {
                 None => Ok(()),
             }
         };
-        TableDescriptor { name: self.name, key: self.key, row: T::TYPE, features: None, check }
+        TableDescriptor {
+            name: self.name,
+            key: self.key,
+            row: T::TYPE,
+            features: None,
+            declared: Features::NONE,
+            outputs: 1,
+            check,
+        }
     }
 
     #[inline(always)]
@@ -178,7 +195,15 @@ impl<const N: usize> AnyTable for Model<N> {
             let words = bytemuck::try_cast_slice(bytes).unwrap_or_default();
             model::check(words, N).map_err(|problem| format!("it is not a model of {N} features: {problem}"))
         };
-        TableDescriptor { name: self.name, key: self.key, row: FieldType::U32, features: Some(N), check }
+        TableDescriptor {
+            name: self.name,
+            key: self.key,
+            row: FieldType::U32,
+            features: Some(N),
+            declared: self.features,
+            outputs: 1,
+            check,
+        }
     }
 
     #[inline(always)]
@@ -194,6 +219,8 @@ pub struct TableDescriptor {
     key: Key,
     row: FieldType,
     features: Option<usize>,
+    declared: Features,
+    outputs: usize,
     check: fn(&[u8]) -> Result<(), String>,
 }
 
@@ -338,7 +365,7 @@ impl TableData {
         let checked = if !bytes.is_empty() && !bytes.as_ptr().addr().is_multiple_of(16) {
             Err("its memory is not aligned to 16 bytes".to_owned())
         } else if bytes.len().is_multiple_of(row_bytes) {
-            (table.check)(bytes)
+            (table.check)(bytes).and_then(|()| table.check_declared(bytes))
         } else {
             Err(format!("{} bytes are not a whole number of rows of {row_bytes} bytes", bytes.len()))
         };

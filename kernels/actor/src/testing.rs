@@ -303,6 +303,18 @@ impl TestRuntime {
         self.put(model, bytes)
     }
 
+    /// The same for a model with several outputs.
+    ///
+    /// # Errors
+    /// The bytes are not a model of `N` features and up to `K` outputs.
+    pub fn put_multi_model<const N: usize, const K: usize>(
+        &mut self,
+        model: table::MultiModel<N, K>,
+        bytes: &[u8],
+    ) -> Result<u32, InvalidTable> {
+        self.put(model, bytes)
+    }
+
     fn put(&mut self, table: impl AnyTable, bytes: &[u8]) -> Result<u32, InvalidTable> {
         let version = TableData::find(&self.tables, table).map_or(0, TableData::version) + 1;
         let data = TableData::copy_of(&table.descriptor(), version, bytes)?;

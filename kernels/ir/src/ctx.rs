@@ -51,6 +51,8 @@ pub enum Kind {
     Score,
     /// Zeroes of any type.
     Scratch,
+    /// An `f32` for each of that model's outputs.
+    Scores,
 }
 
 impl Kind {
@@ -64,7 +66,7 @@ impl Kind {
     pub(crate) fn words(self) -> Vec<Int> {
         match self {
             Kind::Unit | Kind::Never | Kind::Message | Kind::Timer => Vec::new(),
-            Kind::Rows | Kind::Row | Kind::Features | Kind::Score | Kind::Scratch => Vec::new(),
+            Kind::Rows | Kind::Row | Kind::Features | Kind::Score | Kind::Scores | Kind::Scratch => Vec::new(),
             Kind::Int(int) => vec![int],
             Kind::Stamp => vec![Int::U64],
             Kind::Address => vec![Int::U16, Int::U64],
@@ -78,7 +80,7 @@ impl Kind {
     pub(crate) fn ty(self) -> Ty {
         match self {
             Kind::Unit | Kind::Message | Kind::Timer | Kind::Rows | Kind::Row | Kind::Features => Ty::Unit,
-            Kind::Scratch => Ty::Unit,
+            Kind::Scratch | Kind::Scores => Ty::Unit,
             Kind::Score => Ty::Float(Float::F32),
             Kind::Never => Ty::Never,
             Kind::Int(int) => Ty::Int(int),
@@ -328,6 +330,15 @@ pub static CALLS: &[Call] = &[
     marker(BLOCK, &[], Kind::Unit),
     marker(RANGE, &[Kind::Int(Int::Usize), Kind::Int(Int::Usize)], Kind::Int(Int::Usize)),
     marker(REDUCE, &[Kind::Int(Int::U8)], Kind::Scratch),
+    // The interpreter stores the array itself.
+    Call {
+        name: "scores",
+        params: &[Kind::Table, Kind::Features],
+        gives: Kind::Scores,
+        faults: true,
+        device: "rf_ctx.fault = rf_scores($table, $1.at, rf_ctx.model_steps, $r0.at);",
+        run: |_, _| Ok([0; 2]),
+    },
 ];
 
 /// A call that does nothing by itself: see [`crate::parallel`].

@@ -188,12 +188,16 @@ impl<'a> Emit<'a> {
         if !self.tables.is_empty() {
             self.line(&format!("static constexpr u32 TABLES = {};", self.tables.len()));
         }
-        if self.analysis.fuel_most > SHORT_HANDLER_FUEL || program.calls("score") {
+        let has_models = program.calls("score") || program.calls("scores");
+        if self.analysis.fuel_most > SHORT_HANDLER_FUEL || has_models {
             self.line("static constexpr u32 LONG_HANDLERS = 1;");
         }
-        if program.calls("score") {
+        if has_models {
             self.line(&format!("static constexpr u32 RF_MODEL_STEPS_MAX = {};", ringfleet_abi::model::STEPS_MAX));
             self.line(include_str!("cuda/model.cuh"));
+        }
+        if program.calls("scores") {
+            self.line(include_str!("cuda/model_outputs.cuh"));
         }
         for at in 0..program.types.len() as TypeId {
             self.type_def(at);

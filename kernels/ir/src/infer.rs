@@ -647,6 +647,11 @@ impl Infer<'_> {
     fn table_call(&mut self, call: &ctx::Call, args: &[Expr]) -> Result<Ty> {
         let constant = self.expr(&args[0])?;
         let Some(rows) = tables::rows_of(&constant) else { return self.wrong(format!("`{constant}` is not a table")) };
+        if let (ctx::Kind::Scores, Some((features, scores))) = (call.gives, tables::features_and_scores(&constant)) {
+            let found = self.target(&args[1])?;
+            self.same(&found, &features)?;
+            return Ok(scores);
+        }
         if let (Some(features), Some(row)) = (args.get(1), rows.element()) {
             let found = self.target(features)?;
             self.same(&found, &row)?;

@@ -357,7 +357,7 @@ impl Run<'_> {
     fn invoke(&mut self, frame: &Frame<'_>, stmt: &StmtKind) -> Result<(), u32> {
         // Verified: it decodes.
         let Some(Invocation { call, args, message, results }) = Invocation::decode(stmt) else { return Ok(()) };
-        let integers = args.len() - usize::from(call.gives == Kind::Score);
+        let integers = args.len() - usize::from(call.params.contains(&Kind::Features));
         let words: Vec<u64> = args[..integers].iter().map(|arg| self.bits(frame, *arg) as u64).collect();
         if let Some(features) = args.get(integers) {
             self.handling.features = self.read(frame, *features);
@@ -369,6 +369,14 @@ impl Run<'_> {
                 return Err(fault::OUT_OF_BOUNDS);
             }
             self.memory[frame.at[to as usize]..][..row.len()].copy_from_slice(row);
+            return Ok(());
+        }
+        if let (Kind::Scores, &[Some(to)]) = (call.gives, &results[..]) {
+            let outputs = self.program().bytes(frame.function.locals[to as usize].ty) / 4;
+            let Handling { tables, features, model_steps, .. } = &mut self.handling;
+            let scores = Bound::find(tables, words[0]).scores(features, outputs, model_steps)?;
+            let bytes: Vec<u8> = scores.into_iter().flat_map(f32::to_le_bytes).collect();
+            self.memory[frame.at[to as usize]..][..bytes.len()].copy_from_slice(&bytes);
             return Ok(());
         }
         if let (Kind::Scratch, &[Some(to)]) = (call.gives, &results[..]) {

@@ -1,7 +1,7 @@
 //! Shared tables in programs.
 //!
-//! A tree names a table by a constant whose type, [`constant_type`], carries the type of a row. A program has only the table's tag: four
-//! calls of `Ctx` take it as their first argument, and return the version, the length, a row or a model's score. A row is a value, which
+//! A tree names a table by a constant whose type, [`constant_type`], carries the type of a row. A program has only the table's tag: five
+//! calls of `Ctx` take it as their first argument, and return the version, the length, a row or a model's scores. A row is a value, which
 //! the CUDA backend leaves in the table's memory.
 
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use ringfleet_abi::model;
 use crate::ctx::{Invocation, Kind};
 use crate::fault;
 use crate::program::{Operand, Program};
-use crate::ty::{Int, Ty};
+use crate::ty::{Float, Int, Ty};
 
 /// The most tables that one actor type reads.
 pub const TABLES_MAX: usize = 16;
@@ -31,6 +31,12 @@ pub(crate) fn rows_of(constant: &Ty) -> Option<&Ty> {
         Ty::Tuple(parts) => parts.get(1).filter(|rows| is_rows(rows)),
         _ => None,
     }
+}
+
+/// The features and the scores of a model with several outputs, whose row has a feature vector for each output.
+pub(crate) fn features_and_scores(constant: &Ty) -> Option<(Ty, Ty)> {
+    let Ty::Array(features, outputs) = rows_of(constant)?.element()? else { return None };
+    Some((*features, Ty::Array(Box::new(Ty::Float(Float::F32)), outputs)))
 }
 
 /// Whether this is the type of `ctx.table(..)`, or a reference to it.
@@ -63,11 +69,23 @@ impl<'a> Bound<'a> {
 
     /// The bits of the score. `steps` counts those of one invocation.
     pub(crate) fn score(&self, features: &[u8], steps: &mut u32) -> Result<u32, u32> {
+        Ok(self.scores(features, 1, steps)?[0].to_bits())
+    }
+
+    /// So many outputs of the model.
+    pub(crate) fn scores(&self, features: &[u8], outputs: usize, steps: &mut u32) -> Result<Vec<f32>, u32> {
         let words: Vec<u32> = self.bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
         let features: Vec<f32> = features.as_chunks().0.iter().copied().map(f32::from_le_bytes).collect();
-        model::check(&words, features.len()).map_err(|_| fault::OUT_OF_BOUNDS)?;
+        if model::check(&words, features.len()).is_err() || model::outputs(&words) > outputs {
+            return Err(fault::OUT_OF_BOUNDS);
+        }
         *steps += model::steps(&words).unwrap_or(0);
-        if *steps > model::STEPS_MAX { Err(fault::OUT_OF_FUEL) } else { Ok(model::score(&words, &features).to_bits()) }
+        if *steps > model::STEPS_MAX {
+            return Err(fault::OUT_OF_FUEL);
+        }
+        let mut scores = vec![0.0; outputs];
+        model::scores(&words, &features, &mut scores);
+        Ok(scores)
     }
 }
 

@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_actor::{AnyTable, Model, Plain, Table};
+pub use ringfleet_proto::control::tables::{
+    ModelFeature, SwitchInfo, SwitchPhase, TableInfo, TableSchema, TableShape, TableVersion,
+};
 use ringfleet_proto::control::tables::{NOTE_BYTES_MAX, TableAnswer, TableVerb};
-pub use ringfleet_proto::control::tables::{SwitchInfo, SwitchPhase, TableInfo, TableSchema, TableShape, TableVersion};
 
 use self::upload::Uploader;
 use crate::client::Client;

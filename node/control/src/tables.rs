@@ -18,6 +18,8 @@ pub const VERSIONS_KEPT: usize = 8;
 pub const CHUNK_BYTES: u64 = 4 << 20;
 /// The longest note of a version.
 pub const NOTE_BYTES_MAX: usize = 200;
+/// The most bytes of the names of features and categories that all types of a node declare. A node with more cannot join.
+pub const FEATURE_BYTES_MAX: usize = 128 << 10;
 
 /// A digest as [`TableVersion::digest`] has it.
 #[must_use]
@@ -67,6 +69,24 @@ wire! {
         pub layout_hash: u64,
         /// What it holds.
         pub shape: TableShape,
+        /// The features of a model, if the handler names them. Coordinators keep this and `outputs` from rules 4 on.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub features: Vec<ModelFeature>,
+        /// The outputs of a model that has several.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub outputs: Option<u32>,
+    }
+}
+
+wire! {
+    /// A feature that a handler names.
+    #[non_exhaustive]
+    pub struct ModelFeature {
+        /// Its name.
+        pub name: String,
+        /// The categories whose positions the handler passes. Empty if it passes a category's value, and `None` for a number or a code.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub categories: Option<Vec<String>>,
     }
 }
 
@@ -75,7 +95,29 @@ impl TableSchema {
     #[doc(hidden)]
     #[must_use]
     pub fn new(name: String, layout_hash: u64, shape: TableShape) -> Self {
-        Self { name, layout_hash, shape }
+        Self { name, layout_hash, shape, features: Vec::new(), outputs: None }
+    }
+
+    /// Adds what a handler declares about a model.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn declaring<'a>(
+        self,
+        features: impl Iterator<Item = (&'a str, Option<&'a [&'a str]>)>,
+        outputs: usize,
+    ) -> Self {
+        let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
+        let features = features
+            .map(|(name, categories)| ModelFeature { name: name.to_owned(), categories: categories.map(owned) });
+        Self { features: features.collect(), outputs: (outputs > 1).then_some(outputs as u32), ..self }
+    }
+
+    /// What the names of its features and categories count against [`FEATURE_BYTES_MAX`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn feature_bytes(&self) -> usize {
+        let texts = self.features.iter().flat_map(|it| it.categories.iter().flatten().chain([&it.name]));
+        texts.map(|text| text.len() + 1).sum()
     }
 
     /// The size of a row. That of a model is a word.

@@ -1,6 +1,6 @@
 //! The tables that this build's actor types read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringfleet_actor::{FieldDescriptor, FieldType, TableDescriptor, TypeRegistry};
 use ringfleet_ir::floats::Format;
@@ -30,6 +30,15 @@ pub(crate) fn check_declarations(types: &TypeRegistry) -> Result<(), String> {
             let (name, first, second) = (table.name(), schema(&first).shape, schema(&table).shape);
             return Err(format!("table `{name}` holds {first} for `{first_type}`, and {second} for `{actor_type}`"));
         }
+        let name = table.name();
+        let mut seen = BTreeSet::new();
+        if let Some((feature, _)) = table.named_features().find(|(feature, _)| !seen.insert(*feature)) {
+            return Err(format!("model `{name}` names the feature `{feature}` twice"));
+        }
+        let are_named = !seen.is_empty() && first.named_features().next().is_some();
+        if are_named && !first.named_features().eq(table.named_features()) {
+            return Err(format!("`{first_type}` and `{actor_type}` name the features of model `{name}` differently"));
+        }
     }
     Ok(())
 }
@@ -52,4 +61,5 @@ fn schema(table: &TableDescriptor) -> TableSchema {
         None => TableShape::Rows { row_bytes: row.bytes() as u32, fields: fields.iter().map(typed).collect() },
     };
     TableSchema::new(table.name().to_owned(), table.layout_hash(), shape)
+        .declaring(table.named_features(), table.outputs())
 }

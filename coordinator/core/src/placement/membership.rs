@@ -323,7 +323,7 @@ impl Placement {
         let name = join.name;
         validate::node_report(name, join.data_addr, join.http_addr, join.devices, &join.types, join.is_current)?;
         join.store.map_or(Ok(()), validate::store)?;
-        validate::tables(join.tables)?;
+        validate::tables(join.tables, rules)?;
         if let Some(member) = self.members.named(name).filter(|member| member.is_alive()) {
             if member.boot == join.boot {
                 return Ok(Some(Outcome::Joined { node: member.node, incarnation: member.incarnation }));

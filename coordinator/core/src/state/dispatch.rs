@@ -138,7 +138,7 @@ impl ClusterState {
         }
         self.security.check_join(join, self.placement.sets())?;
         let joined = self.with_placement(index, |placement, cx| placement.admit(join, cx))?;
-        tables::declare(&join.types, join.tables, &mut self.placement);
+        tables::declare(&join.types, join.tables, self.rules, &mut self.placement);
         self.with_placement(index, Placement::gather);
         Ok(joined)
     }

@@ -2,6 +2,7 @@
 
 use super::{NodeTables, Table, Tables};
 use crate::placement::{Member, Obstacle, Placement, SetRecord, Sets, ShardRecord};
+use crate::rules::Rules;
 use ringfleet_abi::{Incarnation, SetId};
 use ringfleet_control::TypeReport;
 use ringfleet_control::tables::{TableReport, TableSchema, TypeTables};
@@ -23,8 +24,12 @@ impl NodeTables {
 }
 
 /// Records what a joining node declares, also for nodes with the same code that have joined before rules 3.
-pub(crate) fn declare(types: &[TypeReport], tables: &[TypeTables], placement: &mut Placement) {
-    for ty in tables {
+pub(crate) fn declare(types: &[TypeReport], tables: &[TypeTables], rules: Rules, placement: &mut Placement) {
+    for mut ty in tables.iter().cloned() {
+        // Coordinators of earlier rules do not know these fields.
+        for table in ty.tables.iter_mut().filter(|_| rules < Rules::V4) {
+            (table.features, table.outputs) = (Vec::new(), None);
+        }
         let code = types.iter().find(|report| report.name == ty.actor_type).map(|report| report.code_hash);
         for (_, carried, node) in placement.node_tables_mut() {
             let is_twin = carried.iter().any(|report| report.name == ty.actor_type && Some(report.code_hash) == code);

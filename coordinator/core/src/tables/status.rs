@@ -30,6 +30,12 @@ impl Tables {
         let mut info = TableInfo::default();
         info.name = name.to_owned();
         info.schema = table_schema(placement, name).cloned();
+        // A model with several outputs has an encoding of its own, so all nodes must be able to load it.
+        if let Some(schema) = &mut info.schema {
+            let others = declared_tables(placement)
+                .filter(|(_, it)| it.name == schema.name && it.layout_hash == schema.layout_hash);
+            schema.outputs = others.map(|(_, it)| it.outputs).min().flatten();
+        }
         info.version = table.current.map_or(0, |current| current.version);
         info.versions = table.versions.clone();
         info.pinned = pinned(groups, name).into_iter().collect();

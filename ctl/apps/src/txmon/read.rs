@@ -3,15 +3,16 @@
 use std::ops::Range;
 use std::path::Path;
 
-use ringfleet_actor::{FieldType, Plain};
+use ringfleet_actor::{AnyTable, FieldType, Plain};
 use ringfleet_actors::txmon::ledger::{LedgerProblem, Transaction};
-use ringfleet_actors::txmon::v2::rules::{DEFAULT_RULES, FEATURES, Rules};
+use ringfleet_actors::txmon::v2::rules::{DEFAULT_RULES, FEATURES, MODEL, Rules};
+use ringfleet_client::tables::{TableSchema, TableShape};
 use ringfleet_commands::out;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_demo_data::{TXMON_MODELS, TXMON_RULES};
 use ringfleet_records::Error;
 use ringfleet_records::read::{Column, Input, Options, Reader};
-use ringfleet_tables::{ModelOptions, ModelTarget, import_target};
+use ringfleet_tables::{ModelOptions, import_declared};
 
 use super::ledger::{Entry, Policy, RULE_NAMES, country};
 use crate::driver::input::Table;
@@ -30,8 +31,10 @@ pub(super) fn policies(rules_file: Option<&Path>, model_file: Option<&Path>) -> 
 fn model(path: Option<&Path>, built_in: &[u8]) -> CtlResult<Vec<u8>> {
     let attempt = path.map_or("reading a built-in model".to_owned(), |path| format!("reading {}", path.display()));
     let file = path.map(std::fs::read).transpose().map_err(|error| CtlError::usage(&attempt, error))?;
-    let imported =
-        import_target(file.as_deref().unwrap_or(built_in), &ModelTarget::named(&FEATURES), &ModelOptions::default());
+    let (table, shape) = (MODEL.descriptor(), TableShape::Model { features: FEATURES.len() as u32 });
+    let schema =
+        TableSchema::new(table.name().to_owned(), table.layout_hash(), shape).declaring(table.named_features(), 1);
+    let imported = import_declared(file.as_deref().unwrap_or(built_in), &schema, &ModelOptions::default());
     let imported = imported.map_err(|error| CtlError::usage(&attempt, error))?;
     if let Some(path) = path {
         imported.warnings().iter().for_each(|warning| out::say(format_args!("warning: {}: {warning}", path.display())));

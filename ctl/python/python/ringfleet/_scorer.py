@@ -55,7 +55,7 @@ class Scorer:
         self.version = table_version(*put.wait()).version
 
     def score(self, frame: Any) -> Any:
-        """Returns a NumPy array with the score of each row.
+        """Returns a NumPy array with the score of each row, or with a column for each of several outputs.
 
         `frame` is a pandas or Polars DataFrame, a PyArrow table, a NumPy array or a SciPy sparse matrix.
         """
@@ -63,13 +63,14 @@ class Scorer:
 
         columns = self._inputs.numbers(self._inputs.select(frame))
         values = [feature.narrowed(column) for feature, column in zip(self._inputs.features, columns, strict=True)]
-        scores = numpy.empty(len(values[0]), numpy.float32)
+        scores = numpy.empty((len(values[0]), self._inputs.outputs), numpy.float32)
         for start in range(0, len(scores), _BATCH_ROWS):
             rows = slice(start, start + _BATCH_ROWS)
-            scores[rows] = self._score_batch([column[rows] for column in values])
-        return scores
+            for output in range(self._inputs.outputs):
+                scores[rows, output] = self._score_batch([column[rows] for column in values], output)
+        return scores if self._inputs.outputs > 1 else scores[:, 0]
 
-    def _score_batch(self, columns: list[Any]) -> Any:
+    def _score_batch(self, columns: list[Any], output: int) -> Any:
         import numpy
         import pyarrow
 
@@ -78,7 +79,9 @@ class Scorer:
         rows[:, : len(columns)] = numpy.column_stack(columns)
         features = pyarrow.FixedSizeListArray.from_arrays(rows.ravel(), self._width)
         table = pyarrow.table({"key": numpy.arange(count), "features": features, "tag": numpy.full(count, tag)})
-        self._cluster.tell_table(self._set, "Score", table)
+        if output > 0:
+            table = table.append_column("output", pyarrow.array(numpy.full(count, output)))
+        self._cluster.tell_table(self._set, "ScoreOutput" if output > 0 else "Score", table)
         states = self._cluster.export(self._set).to_arrow()
         keys, tags, versions, scores = (states[name].to_numpy() for name in ("key", "tag", "version", "score"))
         ours = tags == numpy.uint64(tag)

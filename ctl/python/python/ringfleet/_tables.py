@@ -15,7 +15,7 @@ from . import _sklearn
 from ._convert import is_a
 from ._errors import InvalidError
 
-Activation: TypeAlias = Literal["identity", "relu", "sigmoid", "tanh", "exp"]
+Activation: TypeAlias = Literal["identity", "relu", "sigmoid", "tanh", "exp", "softmax"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -91,7 +91,7 @@ impl Sample<'_> {
                 let allowed = self.tolerance.unwrap_or(TOLERANCE * theirs.abs().max(**size));
                 ours.is_nan() || (f64::from(*ours) - *theirs).abs() > allowed
             };
-            let found = [model.score(&features)].into_iter().zip(&row.predictions).zip(&self.sizes).find(differs);
+            let found = model.scores(&features).into_iter().zip(&row.predictions).zip(&self.sizes).find(differs);
             wrong.extend(found.map(|((ours, theirs), _)| Difference { row, ours, theirs: *theirs }));
         }
         wrong

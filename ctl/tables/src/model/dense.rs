@@ -51,6 +51,9 @@ pub(super) fn read(container: Container, source: &mut dyn Source, options: &Mode
         }
     }
     super::check_width(features)?;
+    if options.activation == Some(Activation::Softmax) {
+        refuse!("softmax can only follow the last layer");
+    }
     if options.activation.is_none() && layers.len() > 1 {
         refuse!("the file does not say which activation follows the hidden layers; give one, such as relu");
     }
@@ -67,7 +70,7 @@ pub(super) fn read(container: Container, source: &mut dyn Source, options: &Mode
     let widths: String = layers.iter().map(|layer| format!("-{}", layer.outputs)).collect();
     let hidden = if layers.len() > 1 { format!(" ({order}), {hidden}") } else { String::new() };
     let description = format!("dense network {features}{widths}{hidden}, output {output}");
-    Ok(Trained::new(description, vec![Feature::default(); features], Body::Dense(network), Link::Each(output)))
+    Ok(Trained::new(description, vec![Feature::default(); features], Body::Dense(network), Link::from(output)))
 }
 
 impl Network {

@@ -27,7 +27,7 @@ use ringfleet_abi::model::{self as abi, STEPS_MAX};
 use serde_json::{Value, json};
 
 pub use self::options::{ModelCheck, ModelOptions, Precision, Rounds};
-pub use self::target::ModelTarget;
+pub(crate) use self::target::ModelTarget;
 use self::target::{Input, Passed};
 use self::thresholds::Cuts;
 use self::trained::{Body, Link, Trained};
@@ -65,10 +65,12 @@ pub enum Activation {
     Tanh,
     /// `exp(x)`
     Exp,
+    /// `exp(x)` divided by its sum over all outputs. Only the last layer takes it.
+    Softmax,
 }
 
 impl Activation {
-    const ALL: [Self; 5] = [Self::Identity, Self::Relu, Self::Sigmoid, Self::Tanh, Self::Exp];
+    const ALL: [Self; 6] = [Self::Identity, Self::Relu, Self::Sigmoid, Self::Tanh, Self::Exp, Self::Softmax];
 
     fn name_and_code(self) -> (&'static str, u32) {
         match self {
@@ -77,6 +79,7 @@ impl Activation {
             Self::Sigmoid => ("sigmoid", abi::SIGMOID),
             Self::Tanh => ("tanh", abi::TANH),
             Self::Exp => ("exp", abi::EXP),
+            Self::Softmax => ("softmax", abi::SOFTMAX),
         }
     }
 }
@@ -94,7 +97,9 @@ impl FromStr for Activation {
         match Self::ALL.into_iter().find(|known| known.name_and_code().0.eq_ignore_ascii_case(name)) {
             Some(activation) => Ok(activation),
             None => {
-                refuse!("the activation `{name}` is not supported; there are identity, relu, sigmoid, tanh and exp")
+                refuse!(
+                    "the activation `{name}` is not supported; there are identity, relu, sigmoid, tanh, exp and softmax"
+                )
             }
         }
     }
@@ -154,14 +159,25 @@ impl ImportedModel {
         abi::steps(&self.words).unwrap_or(0)
     }
 
-    /// What `ctx.score` returns for these features, on any device.
+    /// What `ctx.score` returns for these features, on any device. Of several outputs it is the first.
     ///
     /// # Panics
     /// If their number is not the model's.
     #[must_use]
     pub fn score(&self, features: &[f32]) -> f32 {
+        self.scores(features)[0]
+    }
+
+    /// What `ctx.scores` returns for these features, on any device.
+    ///
+    /// # Panics
+    /// If their number is not the model's.
+    #[must_use]
+    pub fn scores(&self, features: &[f32]) -> Vec<f32> {
         assert_eq!(features.len(), self.words[2] as usize, "the number of features");
-        abi::score(&self.words, features)
+        let mut scores = vec![0.0; abi::outputs(&self.words)];
+        abi::scores(&self.words, features, &mut scores);
+        scores
     }
 }
 
@@ -180,11 +196,7 @@ pub fn import_model(bytes: &[u8], features: usize, options: &ModelOptions) -> Re
     import_target(bytes, &ModelTarget::plain(features), options)
 }
 
-/// As [`import_model`], for a handler that may name its features.
-///
-/// # Errors
-/// As there, or the model needs a feature that the handler lacks.
-pub fn import_target(bytes: &[u8], target: &ModelTarget, options: &ModelOptions) -> Result<ImportedModel> {
+pub(crate) fn import_target(bytes: &[u8], target: &ModelTarget, options: &ModelOptions) -> Result<ImportedModel> {
     check_width(target.features)?;
     let built = build(bytes, target, options)?;
     let (checked_rows, settled) = match &options.check {
@@ -242,7 +254,8 @@ fn build(bytes: &[u8], target: &ModelTarget, options: &ModelOptions) -> Result<B
     thresholds::add_doubts(&mut trained, &cuts, options);
     rewrite::apply(&mut trained, &inputs, &cuts, target.features)?;
 
-    let words = encode(&trained, target, &inputs)?;
+    let mut words = encode(&trained, target, &inputs)?;
+    words.extend(target.signature(&trained, &inputs).into_iter().flatten());
     abi::check(&words, target.features).map_err(|problem| Error::new(problem).at("the imported model is invalid"))?;
     let feature_names = if target.declared.is_empty() { trained.names() } else { target.names() };
     let is_coded = |at: &usize| inputs[*at].passed == Passed::Plain && !trained.features[*at].categories.is_empty();
@@ -295,12 +308,30 @@ fn read(bytes: &[u8], options: &ModelOptions) -> Result<Trained> {
 }
 
 fn encode(model: &Trained, target: &ModelTarget, inputs: &[Input]) -> Result<Vec<u32>> {
-    let Link::Each(output) = model.link else { refuse!("it is a softmax of one class") };
+    let output = if let Link::Each(activation) = model.link { activation } else { Activation::Identity };
     let header = |base| Header { features: target.features, output, base, scale: model.scale as f32 };
-    match &model.body {
-        Body::Trees(sums) => forest::encode(&header(sums[0].base), &sums[0].trees),
-        Body::Dense(network) => network.encode(&header(0.0), inputs, 0),
+    let part = |at: usize| match &model.body {
+        Body::Trees(sums) => forest::encode(&header(sums[at].base), &sums[at].trees),
+        Body::Dense(network) => network.encode(&header(0.0), inputs, at),
+    };
+    let output = match (model.outputs(), model.link) {
+        (1, Link::Softmax) => refuse!("it is a softmax of one output, which is always 1"),
+        (1, _) => return part(0),
+        (_, Link::Softmax) => Activation::Softmax,
+        _ => Activation::Identity,
+    };
+    let start = (abi::HEADER_WORDS + model.outputs() + 1).next_multiple_of(4);
+    let (mut ends, mut parts, mut steps) = (vec![start as u32], Vec::new(), 0);
+    for at in 0..model.outputs() {
+        let part = part(at)?;
+        steps += u64::from(abi::steps(&part).unwrap_or(0));
+        parts.extend(part);
+        parts.resize(parts.len().next_multiple_of(4), 0);
+        ends.push((start + parts.len()) as u32);
     }
+    ends.resize(start - abi::HEADER_WORDS, 0);
+    let header = Header { output, scale: 1.0, ..header(0.0) }.words(abi::SEVERAL, steps, model.outputs())?;
+    Ok([header, ends, parts].concat())
 }
 
 /// What comes before the trees or layers. The score is `output(scale * (base + sum))`.

@@ -17,10 +17,7 @@ pub(super) fn read(document: &Value) -> Result<Trained> {
         Some(Feature { name, categories, takes_values: true, ..Feature::default() })
     };
     let features = list(document, "features", feature)?;
-    let link = match member(document, "link", Value::as_str)? {
-        "softmax" => Link::Softmax,
-        name => Link::Each(name.parse::<Activation>()?),
-    };
+    let link = Link::from(member(document, "link", Value::as_str)?.parse::<Activation>()?);
     let mut sums = list(document, "bases", |base| Some(Sum { base: float(base)?, trees: Vec::new() }))?;
     let (mut set_words, mut nodes) = (0, 0);
     for (at, tree) in member(document, "trees", Value::as_array)?.iter().enumerate() {

@@ -1,20 +1,21 @@
 //! What a handler expects of a model, and how the model's features map to the handler's.
 
+use ringfleet_proto::control::tables::TableSchema;
 use ringfleet_records::{excerpt, names};
 
 use super::ModelOptions;
 use super::trained::{Codes, Doubt, Trained, find, number};
 use crate::error::{Result, refuse};
 
-/// The table of the built-in actor type `scorer`, which takes any model that is not wider.
-const PADDED_TABLES: [&str; 1] = ["scorer.model"];
+/// The table of the built-in actor type `scorer`, which also takes fewer features and outputs.
+const PADDED_TABLE: &str = "scorer.model";
 
 /// Categories that a message shows.
 const SHOWN_MAX: usize = 12;
 
 /// The model that a table takes.
 #[derive(Clone, Debug)]
-pub struct ModelTarget {
+pub(crate) struct ModelTarget {
     pub(super) features: usize,
     pub(super) outputs: usize,
     /// Empty if the handler names no features.
@@ -30,7 +31,6 @@ pub(super) enum Passed {
     /// A category that is a number, as that number.
     Value,
     /// A category's position in this list.
-    #[expect(dead_code, reason = "no handler declares one yet")]
     Position(Vec<String>),
 }
 
@@ -45,15 +45,33 @@ impl ModelTarget {
         Self { features, outputs: 1, declared: Vec::new(), is_padded: false }
     }
 
-    pub(crate) fn of_table(name: &str, features: usize) -> Self {
-        Self { is_padded: PADDED_TABLES.contains(&name), ..Self::plain(features) }
+    pub(crate) fn of_table(schema: &TableSchema, features: usize) -> Result<Self> {
+        if ![0, features].contains(&schema.features.len()) {
+            refuse!("the table has {features} features, but names {}", schema.features.len());
+        }
+        let passed = |categories: &Option<Vec<String>>| match categories.as_deref() {
+            None => Passed::Plain,
+            Some([]) => Passed::Value,
+            Some(listed) => Passed::Position(listed.to_vec()),
+        };
+        let declared = schema.features.iter().map(|it| (it.name.clone(), passed(&it.categories))).collect();
+        let is_padded = ringfleet_proto::control::tenants::local_name(&schema.name) == PADDED_TABLE;
+        Ok(Self { features, outputs: schema.outputs.unwrap_or(1) as usize, declared, is_padded })
     }
 
-    /// One output of features with these names.
-    #[must_use]
-    pub fn named(names: &[&str]) -> Self {
-        let declared = names.iter().map(|name| ((*name).to_owned(), Passed::Plain)).collect();
-        Self { declared, ..Self::plain(names.len()) }
+    /// The words by which a node tells whether the model is for its handler's features. If the handler names none, they are the model's.
+    pub(super) fn signature(&self, model: &Trained, inputs: &[Input]) -> Option<[u32; 3]> {
+        let names = model.names();
+        let features: Vec<(&str, &Passed)> = match &self.declared[..] {
+            [] if self.is_padded || are_numbered(&names) => return None,
+            [] => names.iter().zip(inputs).map(|(name, input)| (&**name, &input.passed)).collect(),
+            declared => declared.iter().map(|(name, passed)| (&**name, passed)).collect(),
+        };
+        Some(ringfleet_abi::model::signature(features.into_iter().map(|(name, passed)| match passed {
+            Passed::Plain => (name, None),
+            Passed::Value => (name, Some(&[][..])),
+            Passed::Position(listed) => (name, Some(&listed[..])),
+        })))
     }
 
     pub(super) fn names(&self) -> Vec<String> {
@@ -63,8 +81,13 @@ impl ModelTarget {
     /// An input for each of the model's features.
     pub(super) fn bind(&self, model: &mut Trained, options: &ModelOptions) -> Result<Vec<Input>> {
         let outputs = model.outputs();
-        if outputs != self.outputs {
-            refuse!("it has {outputs} classes or outputs, but the table takes {}", self.outputs);
+        if outputs > self.outputs || outputs < self.outputs && !self.is_padded {
+            let hint = match (outputs, self.outputs) {
+                (1, _) => "; two classes have one output, the probability of the second",
+                (_, 1) => "; every node must declare it as a `MultiModel`, and have joined under cluster rules 4",
+                _ => "",
+            };
+            refuse!("it has {outputs} classes or outputs, but the table takes {}{hint}", self.outputs);
         }
         let positions = self.positions(model)?;
         let mut inputs = Vec::new();

@@ -43,6 +43,12 @@ pub(super) enum Link {
     Softmax,
 }
 
+impl From<Activation> for Link {
+    fn from(activation: Activation) -> Self {
+        if activation == Activation::Softmax { Self::Softmax } else { Self::Each(activation) }
+    }
+}
+
 /// What a warning is about, as far as a check can settle it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Doubt {

@@ -4,8 +4,8 @@ use ringfleet_proto::control::tables::{TableSchema, TableShape};
 
 use super::{assert_refused, fixture, path};
 use crate::{
-    Error, ImportOptions, ImportedModel, ModelCheck, ModelOptions, ModelTarget, Precision, Rounds, import_bytes,
-    import_model, import_target,
+    Error, ImportOptions, ImportedModel, ModelCheck, ModelOptions, Precision, Rounds, import_bytes, import_declared,
+    import_model,
 };
 
 const MIXED: [&str; 5] = ["unit price", "plan", "month", "zip", "size"];
@@ -39,6 +39,17 @@ fn plain(name: &str, features: usize) -> ImportedModel {
 
 fn naming(names: &[&str]) -> impl FnOnce(ModelOptions) -> ModelOptions {
     |options| ModelOptions { features: strings(names), ..options }
+}
+
+type Declared<'a> = (&'a str, Option<&'a [&'a str]>);
+
+fn declaring(features: &[Declared<'_>], outputs: usize) -> TableSchema {
+    let shape = TableShape::Model { features: features.len() as u32 };
+    TableSchema::new("t".to_owned(), 0, shape).declaring(features.iter().copied(), outputs)
+}
+
+fn named(names: &[&str]) -> TableSchema {
+    declaring(&names.iter().map(|name| (*name, None)).collect::<Vec<_>>(), 1)
 }
 
 #[track_caller]
@@ -188,14 +199,14 @@ fn a_marker_goes_where_nan_goes_and_nothing_else_changes() {
 
 #[test]
 fn features_are_put_in_the_handlers_order_and_other_names_are_refused() {
-    let target = ModelTarget::named(&["size", "zip", "unused", "month", "plan", "Unit_Price"]);
+    let target = named(&["size", "zip", "unused", "month", "plan", "Unit_Price"]);
     for name in ["mixed.ubj", "mixed.txt"] {
-        let model = import_target(&file(name), &target, &checking(name)).unwrap();
+        let model = import_declared(&file(name), &target, &checking(name)).unwrap();
         assert_eq!(model.score(&[1.0, 2.0, 7.0, 5.0, 0.0, 3.5]), plain(name, 5).score(&[3.5, 0.0, 5.0, 2.0, 1.0]));
         assert_eq!(model.feature_names()[0], "size");
     }
     let import = |name: &str, names: &[&str], given: &[&str]| {
-        import_target(&file(name), &ModelTarget::named(names), &naming(given)(ModelOptions::default()))
+        import_declared(&file(name), &named(names), &naming(given)(ModelOptions::default()))
     };
     assert_refused(import("mixed.ubj", &MIXED[..4], &[]), "it needs `size`, but the handler passes `unit price`");
     assert_refused(import("days.txt", &["date"], &[]), "it needs `day`");
@@ -208,7 +219,7 @@ fn features_are_put_in_the_handlers_order_and_other_names_are_refused() {
 
     let dense = |given: &[&str]| {
         let options = naming(given)(ModelOptions::default().activation(crate::Activation::Tanh));
-        import_target(&fixture("tanh.safetensors"), &ModelTarget::named(&["a", "b", "c", "d", "e", "f", "g"]), &options)
+        import_declared(&fixture("tanh.safetensors"), &named(&["a", "b", "c", "d", "e", "f", "g"]), &options)
     };
     let (straight, turned) = (dense(&[]).unwrap(), dense(&["g", "a", "b", "c", "d", "e", "f"]).unwrap());
     let score = straight.score(&[1.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0]);
@@ -240,4 +251,69 @@ fn damaged_onnx_and_other_operators_are_refused() {
     let at = bytes.windows(4).position(|word| word == b"NONE").unwrap();
     let edited = [&bytes[..at], b"WHAT", &bytes[at + 4..]].concat();
     assert_refused(import_model(&edited, 2, &ModelOptions::default()), "transform `WHAT`");
+}
+
+#[test]
+fn a_handler_passes_categories_as_it_declares() {
+    let mut features: [Declared<'_>; 5] = MIXED.map(|name| (name, None));
+    features[1].1 = Some(&["pro", "team", "NA", "free"]);
+    features[2].1 = Some(&[]);
+    features[3].1 = Some(&["99999", "20.0", "-5"]);
+    features[4].1 = Some(&["large", "small"]);
+    for name in ["mixed.ubj", "mixed.txt", "sklearn-boosting.json"] {
+        let model = import_declared(&file(name), &declaring(&features, 1), &checking(name)).unwrap();
+        assert_eq!(model.warnings(), ["it was trained without `team` of `plan`, which will count as missing"]);
+        assert_eq!(
+            ringfleet_abi::model::signature_of(bytemuck::cast_slice(model.bytes())),
+            Some(ringfleet_abi::model::signature(features))
+        );
+    }
+    let model = import_declared(&file("mixed.ubj"), &declaring(&features, 1), &ModelOptions::default()).unwrap();
+    for (position, code) in [(0.0, 2.0), (1.0, f32::NAN), (2.0, 0.0), (3.0, 1.0)] {
+        assert_eq!(
+            model.score(&[4.0, position, 3.0, 0.0, 1.0]),
+            plain("mixed.ubj", 5).score(&[4.0, code, 2.0, 2.0, 0.0])
+        );
+    }
+    let with_plan = |plan: &[&str]| {
+        let mut features: [Declared<'_>; 5] = features;
+        features[1].1 = Some(plan);
+        import_declared(&file("mixed.ubj"), &declaring(&features, 1), &ModelOptions::default())
+    };
+    assert_refused(with_plan(&[]), "passes `plan` as a number, but its categories are `NA`");
+    assert_refused(with_plan(&["a"]), "but the handler's are `a`");
+}
+
+#[test]
+fn models_of_several_classes_give_their_librarys_probabilities() {
+    let numbers = ["unit price", "age"];
+    let models = [
+        ("classes.json", &MIXED[..]),
+        ("classes.txt", &MIXED[..4]),
+        ("vectors.json", &numbers[..]),
+        ("classes.onnx", &numbers[..]),
+    ];
+    for (name, names) in models {
+        let import = |order: [u8; 3], outputs| {
+            let mut check = ModelCheck::file(path("frames/rows.csv"));
+            check.predictions = order.map(|at| format!("{name} {at}")).into();
+            let schema = declaring(&names.iter().map(|name| (*name, None)).collect::<Vec<_>>(), outputs);
+            import_declared(&file(name), &schema, &ModelOptions { check: Some(check), ..ModelOptions::default() })
+        };
+        assert_eq!(import([0, 1, 2], 3).unwrap_or_else(|error| panic!("{name}: {error}")).checked_rows(), 40);
+        assert_refused(import([0, 2, 1], 3), "it differs");
+        assert_refused(import([0, 1, 2], 4), "it has 3 classes or outputs, but the table takes 4");
+    }
+}
+
+#[test]
+fn a_dense_network_has_an_output_for_each_row_of_its_last_layer() {
+    let mut bytes = super::safetensors("F32", 0, &[("weight", &[2, 2])]);
+    let end = bytes.len() - 16;
+    bytes[end..].copy_from_slice(bytemuck::cast_slice(&[1.0_f32, 2.0, 3.0, 5.0]));
+    let import = |options| import_declared(&bytes, &declaring(&[("a", None), ("b", None)], 2), &options);
+    assert_eq!(import(ModelOptions::default()).unwrap().scores(&[1.0, 10.0]), [21.0, 53.0]);
+    let softmax = import(ModelOptions::default().output(crate::Activation::Softmax)).unwrap();
+    assert_eq!(softmax.scores(&[3.0, -2.0]), [0.5, 0.5]);
+    assert_refused(import(ModelOptions::default().activation(crate::Activation::Softmax)), "only follow the last");
 }

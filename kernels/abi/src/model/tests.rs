@@ -80,3 +80,26 @@ fn a_damaged_model_is_refused_or_stays_in_bounds() {
     }
     assert!(accepted > 1000);
 }
+
+#[test]
+fn several_outputs_are_scored_one_by_one_and_each_is_checked() {
+    let (mut first, second) = (forest(0, 5.0), two_layers());
+    first.resize(first.len().next_multiple_of(4), 0);
+    let ends = [12, 12 + first.len() as u32, 12 + (first.len() + second.len()) as u32, 0];
+    let mut model = [&[MAGIC, SEVERAL, 2, 112, IDENTITY, 0, 0, 2][..], &ends, &first, &second].concat();
+    assert_eq!((check(&model, 2), outputs(&model)), (Ok(()), 2));
+    let mut found = [9.0; 3];
+    scores(&model, &[115.5, 4.0], &mut found);
+    assert_eq!(found, [112.0, 112.0, 0.0]);
+    model[4] = SOFTMAX;
+    scores(&model, &[115.5, 4.0], &mut found);
+    assert_eq!(found, [0.5, 0.5, 0.0]);
+    scores(&second, &[3.0, 1.0], &mut found);
+    assert_eq!(found, [2.5, 0.0, 0.0]);
+
+    for (at, word) in [(3, 16), (4, RELU), (7, 3), (7, 1), (8, 0), (9, ends[1] + 1), (10, ends[2] + 4), (14, 3)] {
+        let mut damaged = model.clone();
+        damaged[at] = word;
+        assert!(check(&damaged, 2).is_err(), "word {at}");
+    }
+}

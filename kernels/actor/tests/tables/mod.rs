@@ -3,7 +3,7 @@
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::table::bytes_of;
 use ringfleet_actor::testing::{Effects, StateSlot, ask, drive_program_with_tables, drive_with_tables};
-use ringfleet_actor::{ActorId, AnyTable, Behaviour, Fault, Model, SetId, Table, TableData};
+use ringfleet_actor::{ActorId, AnyTable, Behaviour, Category, Fault, Model, MultiModel, SetId, Table, TableData};
 
 #[plain]
 pub struct Rule {
@@ -119,4 +119,77 @@ fn invalid_rows_and_data_of_another_type_are_never_read() {
     let (ty, other) = (Reader::DESCRIPTOR, data(Table::<[u8; 28]>::new("rules"), 1, &bytes));
     let message = [ask(ActorId::new(SetId(1), 1), &Look { row: 1, scores: 0 })];
     assert_eq!(drive_with_tables(ty, StateSlot::new(ty).bytes_mut(), &message, &[other]).sent::<Found>()[0].sum, 0);
+}
+
+const KINDS: MultiModel<2, 3> =
+    Model::new("kinds").named(&["a", "b"]).categories(&[Category::by_value("b")]).with_outputs();
+
+#[message]
+#[derive(Debug, PartialEq)]
+pub struct Classified {
+    scores: [f32; 3],
+}
+
+#[actor(name = "test.classifier")]
+#[derive(Default)]
+pub struct Classifier {
+    last: [f32; 3],
+}
+
+#[handlers]
+impl Classifier {
+    fn on_look(&mut self, m: &Look, ctx: &mut Ctx) {
+        for _ in 0..m.scores {
+            ctx.scores(KINDS, &[0.0, 0.0]);
+        }
+        self.last = ctx.scores(KINDS, &[m.row as f32, 2.0]);
+        ctx.reply(&Classified { scores: self.last })
+    }
+}
+
+/// The linear model for each output.
+fn linear_outputs(count: u32) -> Vec<u8> {
+    use ringfleet_abi::model::{MAGIC, SEVERAL};
+    let mut words = vec![MAGIC, SEVERAL, 2, 48 * count, 0, 0, 0, count];
+    words.extend((0..8).map(|at| 16 + 60 * at));
+    [bytes_of(&words), linear_model().repeat(count as usize)].concat()
+}
+
+#[test]
+fn handlers_get_several_outputs() {
+    let classify = |scores: u32, tables: &[TableData]| {
+        let (ty, message) = (Classifier::DESCRIPTOR, [ask(ActorId::new(SetId(1), 1), &Look { row: 1, scores })]);
+        let native = drive_with_tables(ty, StateSlot::new(ty).bytes_mut(), &message, tables);
+        let program = ty.program().expect("valid");
+        let interpreted = drive_program_with_tables(&program, StateSlot::new(ty).bytes_mut(), &message, tables);
+        assert_eq!(interpreted.expect("valid"), native);
+        native
+    };
+    let two = [data(KINDS, 1, &linear_outputs(2))];
+    assert_eq!(classify(0, &two).sent::<Classified>(), [Classified { scores: [12.0, 12.0, 0.0] }]);
+    assert_eq!(classify(0, &[data(KINDS, 1, &linear_model())]).sent::<Classified>()[0].scores, [12.0, 0.0, 0.0]);
+    assert_eq!([1364, 1365].map(|scores| classify(scores, &two).failed), [None, Some((0, Fault::OutOfFuel))]);
+    assert_eq!(classify(0, &[]).failed, Some((0, Fault::OutOfBounds)));
+
+    let problem = TableData::copy_of(&KINDS.descriptor(), 1, &linear_outputs(4)).unwrap_err().problem;
+    assert_eq!(problem, "it has 4 outputs, but the handler takes 3");
+    // Another type's declaration has let these in.
+    let four = data(KINDS.model().with_outputs::<4>(), 1, &linear_outputs(4));
+    assert_eq!(classify(0, &[four]).failed, Some((0, Fault::OutOfBounds)));
+    let several = data(RISK.with_outputs::<2>(), 1, &linear_outputs(2));
+    assert_eq!(look(0, 1, &[several]).failed, Some((0, Fault::OutOfBounds)));
+}
+
+#[test]
+fn a_model_that_was_imported_for_other_features_is_refused_by_a_handler_that_names_them() {
+    let signed = |features: [(&'static str, Option<&'static [&'static str]>); 2]| {
+        [linear_model(), bytes_of(&ringfleet_abi::model::signature(features))].concat()
+    };
+    let takes =
+        |bytes: &[u8]| [KINDS.descriptor(), RISK.descriptor()].map(|it| TableData::copy_of(&it, 1, bytes).is_ok());
+    assert_eq!(takes(&linear_model()), [true, true]);
+    assert_eq!(takes(&signed([("a", None), ("b", Some(&[]))])), [true, true]);
+    assert_eq!(takes(&signed([("b", Some(&[])), ("a", None)])), [false, true]);
+    assert_eq!(takes(&signed([("a", None), ("b", None)])), [false, true]);
+    assert_eq!(KINDS.descriptor().layout_hash(), RISK.descriptor().layout_hash());
 }

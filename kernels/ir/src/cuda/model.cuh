@@ -94,8 +94,7 @@ RF_FN float rf_network(const u32 *words, u32 count, const float *inputs) {
 }
 
 // Not inlined: a handler may score in several places, and the loops get registers of their own.
-RF_SLOW float rf_model_score(const TableEntry &model, const float *features) {
-    const u32 *words = rf_rows<u32>(model);
+RF_SLOW float rf_model_score(const u32 *words, const float *features) {
     const float base = rf_f32(words[5]);
     const float margin =
         words[1] == 1 ? rf_forest(words + 8, words[7], base, features) : base + rf_network(words + 8, words[7], features);
@@ -104,9 +103,9 @@ RF_SLOW float rf_model_score(const TableEntry &model, const float *features) {
 
 // Returns the code of a fault. `steps` counts those of one invocation.
 RF_FN u32 rf_score(const TableEntry &model, const float *features, u32 &steps, float &score) {
-    if (model.rows == 0) return FAULT_OUT_OF_BOUNDS;
+    if (model.rows == 0 || rf_rows<u32>(model)[1] == 3) return FAULT_OUT_OF_BOUNDS;
     steps += rf_rows<u32>(model)[3];
     if (steps > RF_MODEL_STEPS_MAX) return FAULT_OUT_OF_FUEL;
-    score = rf_model_score(model, features);
+    score = rf_model_score(rf_rows<u32>(model), features);
     return FAULT_NONE;
 }

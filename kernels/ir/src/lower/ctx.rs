@@ -7,6 +7,7 @@ use crate::ctx::{CALLS, Invocation, Kind};
 use crate::infer;
 use crate::program::{LocalId, Message, Operand, Place, Step, Type, Value};
 use crate::raw::{Expr, ExprKind};
+use crate::tables;
 use crate::ty::{Int, Ty};
 
 impl Lowering<'_, '_> {
@@ -19,6 +20,10 @@ impl Lowering<'_, '_> {
             (_, Kind::Unit | Kind::Never) => None,
             (None, Kind::Scratch) => return Ok(()),
             (Some(to), _) => Some(to),
+            (None, Kind::Scores) => match tables::features_and_scores(&self.ty(&args[0])) {
+                Some((_, scores)) => Some(self.local(&scores, "")?),
+                None => return self.wrong("`ctx.scores` takes a `MultiModel`"),
+            },
             (None, gives) => Some(self.local(&gives.ty(), "")?),
         };
         let mut invocation = Invocation { call, args: Vec::new(), message: None, results: Vec::new() };
@@ -39,7 +44,7 @@ impl Lowering<'_, '_> {
         }
         match (to, call.gives) {
             (None, _) => self.emit(invocation.encode()),
-            (Some(to), Kind::Int(_) | Kind::Score | Kind::Scratch) => {
+            (Some(to), Kind::Int(_) | Kind::Score | Kind::Scores | Kind::Scratch) => {
                 self.emit(Invocation { results: vec![Some(to)], ..invocation }.encode())
             }
             (Some(to), Kind::Address) => self.address(&invocation, to)?,

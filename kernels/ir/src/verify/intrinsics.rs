@@ -67,13 +67,25 @@ impl Check<'_> {
         let types = &self.program.types;
         match call.gives {
             Kind::Int(int) => self.result(to, Scalar::Int(int), &mut set)?,
-            Kind::Score => {
-                let is_feature = |element: u32| types[element as usize] == Type::Float(Float::F32);
-                if !matches!(types[self.operand(args[1], &set)? as usize], Type::Array { element, .. } if is_feature(element))
-                {
+            Kind::Score | Kind::Scores => {
+                let is_float = |element: u32| types[element as usize] == Type::Float(Float::F32);
+                let are_floats =
+                    |ty: u32| matches!(types[ty as usize], Type::Array { element, .. } if is_float(element));
+                if !are_floats(self.operand(args[1], &set)?) {
                     return self.wrong("the features of a model are an array of `f32`");
                 }
-                self.result(to, Scalar::Float(Float::F32), &mut set)?;
+                if call.gives == Kind::Score {
+                    self.result(to, Scalar::Float(Float::F32), &mut set)?;
+                } else if self
+                    .function
+                    .locals
+                    .get(to as usize)
+                    .is_some_and(|to| to.kind == LocalKind::Value && are_floats(to.ty))
+                {
+                    set.iter_mut().for_each(|set| set[to as usize] = true);
+                } else {
+                    return self.wrong("the scores of a model are an array of `f32`");
+                }
             }
             Kind::Row if self.function.locals.get(to as usize).is_some_and(|to| to.kind == LocalKind::Value) => {
                 self.scalar_is(args[1], Scalar::Int(Int::U64), &set)?;

@@ -83,6 +83,7 @@ fn is_unordered(program: &Program, stmt: &StmtKind, known: &mut [Option<bool>]) 
         return *known[function as usize].insert(answer);
     }
     Invocation::decode(stmt).is_none_or(|Invocation { call, .. }| {
-        call.gives == Kind::Never || (call.params.first() == Some(&Kind::Table) && call.gives != Kind::Score)
+        call.gives == Kind::Never
+            || (call.params.first() == Some(&Kind::Table) && !call.params.contains(&Kind::Features))
     })
 }

@@ -2,11 +2,11 @@
 
 use ringfleet_abi::hash::mix64;
 use ringfleet_abi::model::{
-    BLOCK, CATEGORICAL, DENSE, FEATURE_SHIFT, GROUP, HAS_CATEGORIES, IDENTITY, MAGIC, NEGATE, RELU, SIGMOID, TANH,
-    TREES,
+    BLOCK, CATEGORICAL, DENSE, FEATURE_SHIFT, GROUP, HAS_CATEGORIES, IDENTITY, MAGIC, NEGATE, RELU, SEVERAL, SIGMOID,
+    TANH, TREES,
 };
 use ringfleet_actor::prelude::*;
-use ringfleet_actor::{Model, Table};
+use ringfleet_actor::{Model, MultiModel, Table};
 
 #[plain]
 pub struct Rate {
@@ -22,6 +22,7 @@ pub const NUMBERS: Table<u64> = Table::new("test.numbers");
 pub const RATES: Table<Rate> = Table::new("test.rates");
 pub const GRIDS: Table<[[u8; 3]; 5]> = Table::new("test.grids");
 pub const MODEL: Model<FEATURES> = Model::new("test.model");
+pub const OUTPUTS: MultiModel<FEATURES, FEATURES> = MODEL.with_outputs();
 
 #[message]
 pub struct Lookup {
@@ -136,6 +137,11 @@ pub struct Score {
     pub value: f32,
 }
 
+#[message]
+pub struct Classify {
+    pub values: [f32; FEATURES],
+}
+
 #[actor(name = "test.scorer", max_sends = 1)]
 #[derive(Default)]
 pub struct Scorer {
@@ -148,6 +154,12 @@ impl Scorer {
         let value = ctx.score(MODEL, &m.values);
         self.count += 1;
         ctx.reply(&Score { value });
+    }
+
+    fn on_classify(&mut self, m: &Classify, ctx: &mut Ctx) {
+        let mut values = m.values;
+        values = ctx.scores(OUTPUTS, &values);
+        ctx.reply(&Features { values });
     }
 }
 
@@ -172,6 +184,18 @@ impl Seeded {
             2..5 if has_gaps => self.below(80) as f32,
             _ => 3.0 * self.unit(),
         })
+    }
+
+    /// Two forests and a network as three outputs.
+    pub fn several(&mut self, activation: u32) -> Vec<u32> {
+        let mut words = vec![MAGIC, SEVERAL, FEATURES as u32, 0, activation, 0, 0, 3, 12, 0, 0, 0];
+        for (at, part) in [self.forest(), self.network(), self.forest()].into_iter().enumerate() {
+            words[3] += part[3];
+            words.extend(part);
+            words.resize(words.len().next_multiple_of(4), 0);
+            words[9 + at] = words.len() as u32;
+        }
+        words
     }
 
     /// Three groups of trees of uneven depth. The second tests categories.

@@ -306,6 +306,33 @@ fn trees_and_networks_score_with_the_same_bits_on_every_device() {
 }
 
 #[test]
+fn several_outputs_have_the_same_bits_on_every_device() {
+    let mut seeded = Seeded(2);
+    let models = [seeded.several(model::SOFTMAX), seeded.forest(), seeded.several(model::IDENTITY)];
+    for mut rig in rigs_with(CpuDeviceConfig::DEFAULT) {
+        let set = rig.deploy("test.scorer", EIGHT, 2, 8);
+        assert_eq!(rig.failure(set, 7, &Classify { values: [0.0; FEATURES] }).fault, Fault::OutOfBounds.code());
+        for (words, version) in models.iter().zip(1..) {
+            rig.switch(set, version.into(), &shared(OUTPUTS, version, bytemuck::cast_slice(words)));
+            let vectors: Vec<_> = (0..100).map(|at| seeded.features(at % 10 == 0)).collect();
+            let ask = |(&values, number)| set.ask(u64::from(number % 7), number, &Classify { values });
+            let mut replies = rig.run(&vectors.iter().zip(1_u32..).flat_map(ask).collect::<Vec<_>>(), 100);
+            replies.sort_by_key(|reply| reply.to().as_client().expect("to the client").1);
+            let bits = |reply| Features::from_envelope(reply).expect("scores").values.map(f32::to_bits);
+            let expected = vectors.iter().map(|values| {
+                let mut scores = [0.0; FEATURES];
+                model::scores(words, values, &mut scores);
+                scores.map(f32::to_bits)
+            });
+            let expected: Vec<_> = expected.collect();
+            assert_eq!(replies.iter().map(bits).collect::<Vec<_>>(), expected);
+            assert!(expected.iter().collect::<BTreeSet<_>>().len() > 80, "the model tells the vectors apart");
+        }
+        assert_eq!(rig.failure(set, 9, &Features { values: [0.0; FEATURES] }).fault, Fault::OutOfBounds.code());
+    }
+}
+
+#[test]
 #[ignore = "full tier: emulator"]
 fn full_emulator_tables_on_one_and_two_gpus() {
     let tests = [
@@ -316,6 +343,7 @@ fn full_emulator_tables_on_one_and_two_gpus() {
         "a_failed_load_keeps_the_old_version_and_refuses_new_residents_until_the_next_bind",
         "a_dropped_table_is_freed_when_its_last_set_has_moved_on_or_is_removed",
         "trees_and_networks_score_with_the_same_bits_on_every_device",
+        "several_outputs_have_the_same_bits_on_every_device",
     ];
     for gpus in [1, 2] {
         emulated::run(gpus, module_path!(), &tests);

@@ -255,3 +255,29 @@ fn placement_counts_the_memory_of_tables() {
     fleet.follow_tables(&[1]);
     assert_eq!(fleet.cluster.in_state(set, ShardState::Resident), 2);
 }
+
+#[test]
+fn features_and_outputs_of_a_model_count_from_rules_4_and_outputs_only_if_all_nodes_take_them() {
+    let join = |fleet: &mut Fleet, node: u32, feature: &str, outputs: usize| {
+        let mut body = join_body(&format!("n{node}"), fleet.cluster.index.into(), &[1], both_types());
+        if let CommandBody::Join { tables, .. } = &mut body {
+            let schema = TableSchema::new(NAME.into(), 5, TableShape::Model { features: 1 });
+            let schema = schema.declaring([(feature, None)].into_iter(), outputs);
+            tables.push(TypeTables { actor_type: TYPES[0].into(), tables: vec![schema] });
+        }
+        fleet.cluster.plain(body)
+    };
+    let declared = |fleet: &Fleet| fleet.table().schema.map(|schema| (schema.features.len(), schema.outputs));
+    let mut fleet = Fleet::reading(0);
+    join(&mut fleet, 1, "amount", 3);
+    assert_eq!(declared(&fleet), Some((0, None)));
+    fleet.cluster.plain(CommandBody::SetRules { rules: crate::Rules::V4 });
+    join(&mut fleet, 2, "amount", 3);
+    assert_eq!(declared(&fleet), Some((1, None)));
+
+    let mut fleet = Fleet::reading(0);
+    fleet.cluster.plain(CommandBody::SetRules { rules: crate::Rules::V4 });
+    join(&mut fleet, 1, "amount", 3);
+    assert_eq!(declared(&fleet), Some((1, Some(3))));
+    assert!(refusal(join(&mut fleet, 2, &"a".repeat(200_000), 3)).1.contains("names of features"));
+}

@@ -79,7 +79,7 @@ pub struct PutArgs {
     /// What follows each hidden layer: relu, tanh, sigmoid, exp or identity.
     #[arg(long, value_name = "NAME", help_heading = "Dense networks")]
     activation: Option<Activation>,
-    /// What follows the last layer [default: identity].
+    /// What follows the last layer, which may also be softmax [default: identity].
     #[arg(long, value_name = "NAME", help_heading = "Dense networks")]
     output_activation: Option<Activation>,
 }

@@ -1,7 +1,7 @@
 //! Tables as text.
 
 use indicatif::HumanBytes;
-use ringfleet_client::tables::{SwitchPhase, TableInfo, TableSchema, TableShape, TableVersion};
+use ringfleet_client::tables::{ModelFeature, SwitchPhase, TableInfo, TableSchema, TableShape, TableVersion};
 use ringfleet_records::{Layout, floats};
 
 use crate::groups;
@@ -92,10 +92,23 @@ pub(super) fn short_digest(digest: &str) -> String {
 }
 
 fn schema(schema: &TableSchema) -> String {
-    let TableShape::Rows { row_bytes, fields } = &schema.shape else { return schema.shape.to_string() };
+    let TableShape::Rows { row_bytes, fields } = &schema.shape else { return model(schema) };
     let fields = Layout::flattened(fields);
     let fields: Vec<_> = fields.iter().map(|it| format!("{}: {}", it.name, floats::type_name(&it.shape))).collect();
     format!("{} ({} bytes a row)", fields.join(", "), thousands((*row_bytes).into()))
+}
+
+/// `model of 2 features and 3 outputs: month (by value), plan (free|pro)`
+fn model(schema: &TableSchema) -> String {
+    let feature = |it: &ModelFeature| match it.categories.as_deref() {
+        None => it.name.clone(),
+        Some([]) => format!("{} (by value)", it.name),
+        Some(listed) => format!("{} ({})", it.name, listed.join("|")),
+    };
+    let features: Vec<String> = schema.features.iter().map(feature).collect();
+    let outputs = schema.outputs.map(|outputs| format!(" and {outputs} outputs")).unwrap_or_default();
+    let separator = if features.is_empty() { "" } else { ": " };
+    escape_controls(&format!("{}{outputs}{separator}{}", schema.shape, features.join(", ")))
 }
 
 fn phase(phase: SwitchPhase) -> &'static str {

@@ -7,7 +7,7 @@ use ringfleet_actor::{Model, Table};
 pub const RULES: Table<Rules> = Table::new("txmon.rules");
 
 /// Scores each purchase and transfer by its [`FEATURES`]. Before its first version nothing is scored.
-pub const MODEL: Model<12> = Model::new("txmon.model");
+pub const MODEL: Model<12> = Model::new("txmon.model").named(&FEATURES);
 
 /// The names of the model's features, in order.
 pub const FEATURES: [&str; 12] = [
