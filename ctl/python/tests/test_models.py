@@ -253,7 +253,8 @@ def test_onnx_tree_ensemble_with_every_mode(local: Connection, number: int) -> N
     """Three trees of three branches, which no converter writes yet."""
     case = Case("ensemble", number)
     draw, modes = case.numpy.integers, case.numpy.integers(0, 7, 9)
-    members = [value for _ in range(sum(modes == 6)) for value in (*case.random.sample(range(-2, 3), 2), np.nan)]
+    # ONNX Runtime keeps a set as a mask of bits, which is wrong for members below 1 and for fractions.
+    members = [value for _ in range(sum(modes == 6)) for value in (*case.random.sample(range(1, 4), 2), np.nan)]
     tensors = {"nodes_modes": modes.astype("u1"), "nodes_splits": draw(-2, 3, 9).astype("f4")}
     tensors |= {"leaf_weights": case.numpy.normal(size=12).astype("f4")}
     tensors |= {"membership_values": np.array(members, "f4")} if members else {}
@@ -277,7 +278,7 @@ def test_onnx_tree_ensemble_with_every_mode(local: Connection, number: int) -> N
     ends = [[onnx.helper.make_tensor_value_info(name, 1, [None, width])] for name, width in (("X", 2), ("Y", 1))]
     graph = onnx.helper.make_graph([node], "trees", *ends)
     model = onnx.helper.make_model(graph, opset_imports=[onnx.helper.make_opsetid("ai.onnx.ml", 5)], ir_version=10)
-    rows = case.numpy.choice([*np.arange(-3, 3, 0.5), np.nan], (200, 2)).astype("f4")
+    rows = case.numpy.choice([*np.arange(-3, 5, 1 if members else 0.5), np.nan], (200, 2)).astype("f4")
     assert_scores(Scorer(local, model), rows, run_onnx(model, rows))
 
 
