@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use ringfleet::tables::{ModelOptions, import_model};
+use ringfleet_actors::scorer::{self, AllScored, ScoreAll};
 use ringfleet_proto::control::Keys;
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 use ringfleet_tests::scorer::{Assess, Assessment, Scorer};
@@ -13,7 +14,7 @@ use super::support::{BINARY, run};
 /// Copies a fixture into the cluster's folder, and returns its content.
 fn fixture(cluster: &TestCluster, name: &str) -> Result<Vec<u8>> {
     let bytes = std::fs::read(format!("{}/../ctl/tables/fixtures/{name}", env!("CARGO_MANIFEST_DIR")))?;
-    std::fs::write(cluster.local.folder().join(name), &bytes)?;
+    std::fs::write(cluster.local.folder().join(name.trim_start_matches("frames/")), &bytes)?;
     Ok(bytes)
 }
 
@@ -63,6 +64,35 @@ fn handlers_score_as_the_library_that_trained_the_model() {
         expect(&cluster, "table put test.risk multiclass.json", 2, "it has 3 classes or outputs").await?;
         expect(&cluster, "table put test.risk relu.safetensors", 2, "which activation").await?;
         expect(&cluster, "describe set test.scorer", 0, "test.risk (version 3), test.zones (no version yet)").await?;
+        cluster.stop().await
+    });
+}
+
+#[test]
+fn a_model_is_checked_matched_by_names_and_may_have_several_outputs() {
+    run(async |env| -> Result<()> {
+        let cluster = TestCluster::start(&env, BINARY, smallest).await?;
+        cluster.apply("scorer", Keys::Hashed, 1).await?;
+        for name in ["rows.csv", "marker.json", "mixed.txt", "vectors.json"] {
+            fixture(&cluster, &format!("frames/{name}"))?;
+        }
+        let checked = "table put scorer.model marker.json --check rows.csv --prediction marker.json";
+        expect(&cluster, checked, 2, "all rows agree with the option `missing` set to -999").await?;
+        expect(&cluster, &format!("{checked} --missing -999"), 0, "checked: 40 rows as predicted").await?;
+        expect(&cluster, "table put scorer.model mixed.txt --dry-run", 0, "must pass `plan` as a code").await?;
+
+        expect(&cluster, "table show txmon.model", 0, "model of 12 features: cents, is_transfer").await?;
+        expect(&cluster, "table put txmon.model marker.json", 2, "it needs `age`").await?;
+        expect(&cluster, "table put txmon.model marker.json --features hour", 0, "is at version 1").await?;
+
+        expect(&cluster, "table put scorer.model vectors.json", 0, "3 outputs").await?;
+        let mut features = [0.0; scorer::FEATURES];
+        features[..2].copy_from_slice(&[-8.75, 60.0]);
+        let session = cluster.session().await?;
+        let reply: AllScored = session.ask_of(scorer::Scorer::at(1), &ScoreAll { features }, PATIENCE).await?;
+        // The first row of rows.csv.
+        let expected: [f32; 4] = [0.465_947_9, 0.275_460_03, 0.258_592_1, 0.0];
+        ensure!(reply.scores.iter().zip(expected).all(|(ours, theirs)| (ours - theirs).abs() < 1e-6), "{reply:?}");
         cluster.stop().await
     });
 }
