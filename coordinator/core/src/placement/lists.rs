@@ -6,8 +6,8 @@ use crate::query::{Liveness, ShardCounts, shard_view};
 use ringfleet_abi::SetId;
 use ringfleet_control::identity::Lineage;
 use ringfleet_control::{
-    AdminAnswer, Load, NodeInfo, NodeState, Refusal, RefusalCode, SetDefinition, SetInfo, SetState, ShardState, ShardView,
-    TypeInfo,
+    AdminAnswer, Load, NodeInfo, NodeState, Refusal, RefusalCode, SetDefinition, SetInfo, SetState, ShardState,
+    ShardView, TypeInfo,
 };
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -306,7 +306,8 @@ impl ClusterState {
         let rules = self.rules();
         let Self { request_ms, changes, placement, groups, security, .. } = self;
         let (request_ms, members) = (*request_ms, placement.members());
-        let mut cx = topics::Context { index, rules, request_ms, changes, members, groups, tenants: security.tenants() };
+        let mut cx =
+            topics::Context { index, rules, request_ms, changes, members, groups, tenants: security.tenants() };
         call(&mut self.topics, &mut cx)
     }
 

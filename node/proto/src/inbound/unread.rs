@@ -41,6 +41,12 @@ impl Inbound {
         self.unread.keys().map(|&(shard, _)| shard)
     }
 
+    /// The bytes of the longest bulk message among a shard's unread ones.
+    pub(crate) fn longest_unread(&self, shard: ShardId) -> usize {
+        let slots = self.unread.range((shard, 0)..=(shard, u32::MAX)).flat_map(|(_, unread)| unread.iter());
+        slots.filter(Envelope::is_bulk).map(|slot| slot.message_len()).max().unwrap_or(0)
+    }
+
     pub(super) fn unread_at(&self, slot: u32) -> Option<&Queue> {
         self.unread.get(&(self.filters[slot as usize].shard, slot))
     }

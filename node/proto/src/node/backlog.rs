@@ -22,7 +22,7 @@ use ringfleet_abi::answer::STAMP_RETURNED;
 use ringfleet_abi::{
     Control, DeadReason, DeviceIndex, Envelope, Incarnation, LostReason, SetId, ShardId, VerdictBody, WorkerIndex,
 };
-use ringfleet_runs::{Queue, Run};
+use ringfleet_runs::{Queue, Run, is_record};
 
 use super::NodeProto;
 use super::residence::{Residence, Resident, State};
@@ -261,7 +261,8 @@ impl NodeProto {
         let is_kept = runs.iter().all(is_plain)
             && self.inbound.position(filter).is_some()
             && !self.inbound.is_local(filter)
-            && !self.producers.has_records(shard, filter);
+            && !self.producers.has_records(shard, filter)
+            && !runs.iter().any(|(_, envelopes)| envelopes.iter().any(|slot| is_record(&slot)));
         let mut unread = Queue::default();
         for (run, mut envelopes) in runs {
             if is_kept {
@@ -284,7 +285,10 @@ impl NodeProto {
             else {
                 continue;
             };
-            match self.durable.serves_clients(shard.set) {
+            // After a move the worker's ring may be smaller, and a message that never fits would block its queue.
+            let bytes_max = self.residence.queue(resident.device, resident.worker).bulk_bytes_max();
+            let fits = || self.inbound.longest_unread(shard) <= bytes_max;
+            match self.durable.serves_clients(shard.set).map(|serves| serves && fits()) {
                 Some(true) => {
                     self.inbound.take_unread(shard).into_iter().for_each(|it| self.queue_unread(slot, &resident, it));
                 }
