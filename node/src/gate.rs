@@ -125,6 +125,11 @@ impl Gate {
         self.view.borrow().as_ref()?.refusal(&credential(connection), connection.peer_issued_ms())
     }
 
+    /// The id of the present tenant of a name that was deleted before; 0 if there is none.
+    pub(crate) fn successor_id(&self, tenant: &str) -> Option<u64> {
+        self.view.borrow().as_ref()?.deleted_tenant(tenant).map(|identity| identity.id)
+    }
+
     /// Completes once the node knows which certificates are revoked.
     pub(crate) async fn known(&self) {
         // The sender is in `self`, so the wait cannot fail.

@@ -133,7 +133,7 @@ impl GatewayState {
     fn check_generation(&self, principal: Principal) -> Result<Principal, Denial> {
         let tenant = principal.grant.tenant.as_deref().unwrap_or(self.tenants.own.client.tenant());
         let Some(given) = principal.grant.generation.filter(|_| tenant != TENANT_DEFAULT) else { return Ok(principal) };
-        let generation = self.security.generation(tenant)?;
+        let generation = self.security.view(self.env.now())?.deleted_tenant(tenant).map_or(1, |it| it.generation());
         if given == generation {
             return Ok(principal);
         }

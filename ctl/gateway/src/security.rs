@@ -14,7 +14,7 @@ use crate::routes::{GatewayState, Shared};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long certificates are accepted without news of revocations. It outlasts an election.
+/// How long certificates, and tenants' tokens, are accepted without news of revocations. It outlasts an election.
 const VALIDITY: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -36,13 +36,6 @@ impl Security {
     /// A tenant's rate limit, as it was last heard.
     pub fn tenant_rate(&self, tenant: &str) -> Option<u64> {
         self.held().as_ref().and_then(|(view, _)| view.tenant_rate(tenant))
-    }
-
-    /// Which of the tenants of a name the present one is, as it was last heard. Without coordinators none is deleted.
-    pub fn generation(&self, tenant: &str) -> ApiResult<u32> {
-        let generation =
-            self.held().as_ref().map(|(view, _)| view.deleted_tenant(tenant).map_or(1, |it| it.generation()));
-        generation.ok_or_else(|| Code::Unavailable.because("no coordinator has said yet which tenants are deleted"))
     }
 
     fn version(&self) -> Option<u64> {
@@ -86,7 +79,8 @@ pub async fn follow(shared: Shared) {
     loop {
         let before = shared.security.version();
         refresh(&shared).await;
-        if shared.options.client_ca.is_some() || shared.options.oidc.is_some() || shared.security.version() != before {
+        let has_news = shared.security.version() != before || shared.security.view(shared.env.now()).is_err();
+        if shared.options.client_ca.is_some() || shared.options.oidc.is_some() || has_news {
             // Open streams authorise themselves again: a certificate may be revoked by now, a token expired, or a tenant deleted.
             shared.credentials.send_modify(|_| {});
         }

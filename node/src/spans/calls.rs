@@ -80,6 +80,11 @@ impl SpanCalls {
             SpanCall::Caused(_) | SpanCall::Since { .. } | SpanCall::Contexts(_) | SpanCall::Flush => {}
         }
         let view = self.keeper.uploads.view.borrow().clone().ok_or_else(|| failed("it has not joined yet"))?;
+        // C11: deletions come with the lease, and the view may still be that of the deleted tenant.
+        let known_id = self.supplement.borrow().borders.tenant_id(&scope.tenant);
+        if self.keeper.shared.gate.successor_id(&scope.tenant).is_some_and(|id| id != 0 && id != known_id) {
+            return Err(failed("it has not heard of the new tenant yet"));
+        }
         let (env, spans) = (&self.keeper.shared.env, &self.keeper.shared.spans);
         let sets = || view.sets.iter().filter(|set| scope.may_read(&set.name));
         let ids = |name: Option<&String>| {
@@ -156,8 +161,11 @@ impl SpanCalls {
         let supplement = self.supplement.borrow().clone();
         let keep_ms = set.and_then(|SetId(set)| supplement.provenance_ms(set));
         let own = set.map(|SetId(set)| supplement.borders.lineage(set).qualify(&search.set));
-        let deleted_of =
-            (search.with_deleted || own.is_none()).then(|| supplement.borders.tenant_id(tenant_of(&search.set)));
+        let tenant = tenant_of(&search.set);
+        let id = supplement.borders.tenant_id(tenant);
+        // Only the first tenant of a name can be one without an id.
+        let is_present = id != 0 || self.keeper.shared.gate.successor_id(tenant).is_none();
+        let deleted_of = (is_present && (search.with_deleted || own.is_none())).then_some(id);
         let (stores, mut found) = (self.keeper.stores(), None);
         if stores.is_empty() {
             return Err(failed("it has no store"));
