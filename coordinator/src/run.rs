@@ -119,7 +119,6 @@ impl Coordinator {
         Box::pin(async move {
             config.check().map_err(CoordinatorError::Config)?;
             let CoordinatorConfig {
-                rules_newest,
                 cluster,
                 name,
                 data_dir,
@@ -130,6 +129,8 @@ impl Coordinator {
                 lease_ms,
                 timing,
                 link,
+                rules_newest,
+                node_processes,
             } = config;
             let endpoint = Endpoint::bind(&env, listen, identity, link)?;
             let listener = endpoint.listen(&[(Alpn::Control, RoleSet::ALL)])?;
@@ -152,6 +153,7 @@ impl Coordinator {
                 metrics,
                 views: Views::default(),
                 refusals: Refusals::default(),
+                duties: Default::default(),
             });
             let mut tasks = vec![env.spawn("accept", accept(env.clone(), listener, service.clone())).abort_on_drop()];
             let http_addr = match http {
@@ -166,7 +168,8 @@ impl Coordinator {
             let (fatal, failed) = watch::channel(None);
             let standing = Standing { env: env.clone(), group: group.clone(), fatal: fatal.clone() };
             tasks.push(env.spawn("standing", standing.run()).abort_on_drop());
-            let steward = Steward { env: env.clone(), group: group.clone(), leases, first: (cluster, lease_ms), fatal };
+            let first = (cluster, lease_ms);
+            let steward = Steward { env: env.clone(), group: group.clone(), leases, first, fatal, node_processes };
             tasks.push(env.spawn("steward", steward.run()).abort_on_drop());
             tasks.push(env.spawn("succession", group.clone().succeed_silent_leader(timing)).abort_on_drop());
             tasks.push(env.spawn("balancer", service.clone().balance()).abort_on_drop());

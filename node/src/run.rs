@@ -160,7 +160,8 @@ async fn run_agent(
     profile.store = store.as_ref().zip(options.store).map(report);
 
     let (joins, joins_rx) = mpsc::channel(1);
-    let control = Control { env: env.clone(), config: config.clone(), data, http, profile };
+    let observer = options.join_observer;
+    let control = Control { env: env.clone(), config: config.clone(), data, http, profile, observer };
     let control = control.run(load()?, health, shared.clone(), joins_rx);
     let _control = env.spawn_on_own_thread("membership", control).map_err(NodeError::Thread)?.abort_on_drop();
 
@@ -177,7 +178,7 @@ async fn run_agent(
         joins,
         devices,
         store,
-        drain_timeout: options.drain_timeout.unwrap_or(crate::drain::DEFAULT_TIMEOUT),
+        drain_timeout: options.drain_timeout,
         journal_interval: options.journal_interval,
         checkpoints_drain: options.checkpoints_drain,
         actor_bytes: actor_bytes.and_then(|bytes| bytes.checked_div(cpu_devices)),
@@ -229,6 +230,7 @@ struct Control {
     data: SocketAddr,
     http: SocketAddr,
     profile: NodeProfile,
+    observer: Option<Arc<dyn crate::JoinObserver>>,
 }
 
 impl Control {
@@ -248,6 +250,9 @@ impl Control {
         let mut reporting = None;
         while let Some(join) = joins.recv().await {
             drop(reporting.take());
+            if let Some(observer) = &self.observer {
+                observer.before_join(&self.config.name, join.boot);
+            }
             let joined = match &coordinators {
                 Ok(coordinators) => self.join(coordinators.clone(), &join, &shared).await,
                 Err(error) => Err(NodeError::Bind { reason: error.to_string() }),
@@ -395,7 +400,7 @@ struct Node {
     joins: mpsc::Sender<Join>,
     devices: Devices,
     store: Option<Store>,
-    drain_timeout: Duration,
+    drain_timeout: Option<Duration>,
     journal_interval: Duration,
     checkpoints_drain: bool,
     /// Of each CPU device.
@@ -531,6 +536,7 @@ impl Node {
         proto.set_timerless_types(
             self.types.iter().map(|ty| (!ty.may_set_timers()).then_some(ty.state_bytes)).collect(),
         );
+        proto.set_image_ageing(crate::agent::age_image);
         let longest = self.types.iter().map(|ty| ty.kinds.iter().map(|kind| kind.bytes).max().unwrap_or(0));
         proto.set_longest_messages(longest.collect());
         proto.set_queue_memory(self.shared.snapshot().overload.budget_bytes);

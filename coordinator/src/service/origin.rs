@@ -2,6 +2,7 @@
 
 use super::Caller;
 use ringfleet_control::audit::{DETAIL_BYTES_MAX, Origin, TEXT_BYTES_MAX, clip};
+use ringfleet_control::backup::ImportStep;
 use ringfleet_control::credentials::{Credential, CredentialChange, SecurityVerb};
 use ringfleet_control::durability::RestoreRequest;
 use ringfleet_control::tables::TableVerb;
@@ -31,6 +32,11 @@ impl Operation {
     pub(super) fn command(&self, body: CommandBody) -> Command {
         Command { operation: Some(self.id), body, origin: self.origin.clone() }
     }
+
+    /// A command that prepares the change. It is not audited, and every retry of the request gets its first outcome.
+    pub(super) fn preparation(&self, body: CommandBody) -> Command {
+        Command { operation: Some(!self.id), body, origin: None }
+    }
 }
 
 struct Change<'a> {
@@ -59,7 +65,9 @@ fn of_cluster(request: &AdminRequest) -> Option<Change<'_>> {
         AdminVerb::Scale { set, workers, discard_state } => {
             to("scale_set", set, json!({ "workers": workers, "discard_state": discard_state }))
         }
-        AdminVerb::Delete { set } => to("delete_set", set, Value::Null),
+        AdminVerb::Delete { set } => {
+            to("delete_set", set, if request.force { json!({ "force": true }) } else { Value::Null })
+        }
         AdminVerb::AddCoordinator { name, addr } => to("add_coordinator", name, json!({ "addr": addr })),
         AdminVerb::RemoveCoordinator { name } => to("remove_coordinator", name, Value::Null),
         AdminVerb::MoveShard { set, index, to: place } => to("move_shard", set, json!({ "shard": index, "to": place })),
@@ -147,7 +155,17 @@ fn of_credential(verb: &SecurityVerb) -> Option<Change<'_>> {
         }
         SecurityVerb::Tenant(TenantChange::Quota { holder, quota }) => to("quota", holder, json!(quota)),
         SecurityVerb::Announce { action, target } => to(action, target, Value::Null),
-        SecurityVerb::View { .. }
+        SecurityVerb::Import(ImportStep::Finish(import)) => {
+            let policy = &import.policy;
+            let (revocations, tenants, grants) = (policy.revocations.len(), policy.tenants.len(), policy.grants.len());
+            let detail =
+                json!({ "revocations": revocations, "tenants": tenants, "grants": grants, "without": import.without });
+            to("import_security", &import.folder, detail)
+        }
+        SecurityVerb::Import(ImportStep::Page(..))
+        | SecurityVerb::Stores
+        | SecurityVerb::KnowsFolder(_)
+        | SecurityVerb::View { .. }
         | SecurityVerb::Revocations
         | SecurityVerb::Tenants
         | SecurityVerb::Audit { .. }

@@ -214,12 +214,13 @@ impl Cluster {
             metrics: Arc::new(Metrics::new().unwrap()),
             views: Views::default(),
             refusals: Default::default(),
+            duties: Default::default(),
         });
         self.net.services.lock().unwrap().insert(name.into(), Arc::downgrade(&service));
         let (fatal, told) = tokio::sync::watch::channel(None);
         let first = (self.name.to_owned(), LEASE_MS);
         let standing = Standing { env: env.clone(), group: group.clone(), fatal: fatal.clone() };
-        let steward = Steward { env: env.clone(), group, leases, first, fatal };
+        let steward = Steward { env: env.clone(), group, leases, first, fatal, node_processes: None };
         let tasks = vec![
             env.spawn("steward", steward.run()).abort_on_drop(),
             env.spawn("standing", standing.run()).abort_on_drop(),
@@ -261,6 +262,7 @@ impl Cluster {
             for name in self.reachable() {
                 let request = AdminRequest {
                     move_to: None,
+                    force: false,
                     key_types: false,
                     tables: None,
                     topics: None,

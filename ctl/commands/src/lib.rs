@@ -22,6 +22,7 @@ mod health;
 mod hex_fields;
 mod hot_keys;
 pub mod http;
+pub mod local_nodes;
 pub mod message;
 pub mod metrics;
 pub mod node_store;
@@ -30,6 +31,7 @@ pub mod overwrite;
 pub mod query;
 mod safe_mode;
 pub mod settings;
+mod stores;
 mod survey;
 mod udp_buffers;
 

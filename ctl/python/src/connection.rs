@@ -194,7 +194,7 @@ impl Connection {
     fn state(&self, set: String, key: &Bound<'_, PyAny>, form: &str) -> PyResult<Pending> {
         let (cluster, key) = (self.0.clone(), Key::new(key, form)?);
         Ok(Pending::new(async move {
-            let set = cluster.set(&set, cluster.timeout).await?;
+            let set = cluster.set(&set, cluster.timeout).await?.readable()?;
             let key = keys::find(&cluster.session, set.id(), key.of(&set)?, cluster.timeout).await?;
             let actor = cluster.answer(cluster.session.inspect(set.id(), key.hash, cluster.timeout)).await?;
             let Some(actor) = actor else { return Ok(Output::none()) };
@@ -224,7 +224,7 @@ impl Connection {
         Ok(Pending::new(async move {
             check_topic(cluster.session.client(), &topic, cluster.timeout).await?;
             let events = cluster.session.subscribe(&topic, when_slow, cluster.timeout).await?;
-            Ok(Output::of(Subscription::new(cluster, events)))
+            Ok(Output::of(Subscription::new(cluster, &topic, events)))
         }))
     }
 
@@ -286,9 +286,10 @@ impl Connection {
         note: String,
         activation: Option<&str>,
         output: Option<&str>,
+        options: &str,
     ) -> PyResult<Pending> {
         let (cluster, source, options) =
-            (self.0.clone(), tables::Source::new(source)?, tables::options(activation, output)?);
+            (self.0.clone(), tables::Source::new(source)?, tables::options(activation, output, options)?);
         Ok(Pending::new(async move { tables::put(&cluster, &name, source, note, options).await.map(Output::of) }))
     }
 

@@ -6,6 +6,7 @@
 use super::access::Verb;
 use super::durability::{GROUP_DEFAULT, RestoreRequest};
 use super::encoding::{from_cbor, to_cbor};
+use super::report::TypeReport;
 
 /// The most durable topics in a cluster.
 pub const TOPICS_MAX: usize = 128;
@@ -54,6 +55,12 @@ wire! {
         pub offset: u64,
         /// Rises each time that the name is opened in this cluster. Only the last holder can commit.
         pub epoch: u64,
+        /// How many messages have expired before it committed them.
+        #[serde(default, skip_serializing_if = "super::placement::is_default")]
+        pub expired: u64,
+        /// Unix time at which the last of those expired.
+        #[serde(default, skip_serializing_if = "super::placement::is_default")]
+        pub expired_ms: u64,
     }
 }
 
@@ -385,6 +392,9 @@ wire! {
         /// The texts of the keys that have published them. A key is the hash of its text.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub key_texts: Vec<String>,
+        /// What its actor type publishes to the topic, so that the messages can be read when the set and its build are gone.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub schema: Option<TypeReport>,
     }
 }
 

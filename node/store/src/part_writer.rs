@@ -183,6 +183,7 @@ impl PartWriter {
             shards: entries,
             channels,
             in_flight,
+            captured_ms: part.captured_ms,
         };
         assert_eq!(index.defect(checkpoint), None, "C5: a recovery can read the index of checkpoint {checkpoint}");
         let object = frame::encode_with(&index, index.version(), 0, |_| {});

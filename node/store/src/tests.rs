@@ -1,5 +1,6 @@
 //! The store's guarantees, on the memory backend and on a folder.
 
+mod backup;
 mod encryption;
 mod invariants;
 mod key_texts;
@@ -10,6 +11,7 @@ mod packed;
 mod producers;
 mod provenance;
 mod topics;
+mod transfer;
 mod unfinished;
 
 use std::io;
@@ -80,7 +82,7 @@ fn part(images: &[Vec<u8>]) -> Part {
         incarnation: 7,
         shards: (0..).zip(images).map(cut).collect(),
         channels: vec![channel(0), channel(9)],
-        types: vec![],
+        ..Part::default()
     }
 }
 

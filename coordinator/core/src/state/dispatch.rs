@@ -12,6 +12,7 @@ use crate::rules::Rules;
 use crate::security::SecurityCommand;
 use crate::tables::{TableCommand, Tables};
 use crate::topics::Topics;
+use crate::upkeep::Upkeep;
 use crate::{groups, placement, security, tables, topics};
 use ringfleet_control::credentials::Holder;
 use ringfleet_control::durability::{GroupEvent, RestoreRequest};
@@ -95,6 +96,11 @@ impl ClusterState {
             CommandBody::Table(command) => self.execute_table(index, command),
             CommandBody::Topic(verb) => self.execute_topic(index, verb),
             CommandBody::Security(command) => self.execute_security(index, command),
+            CommandBody::Upkeep(report) => {
+                self.with_upkeep(index, |upkeep, cx| upkeep.reported(report, cx));
+                Ok(Outcome::Done)
+            }
+            CommandBody::Import(step) => self.import(index, step),
             CommandBody::OpenSession { role, name } => self.security.open_session(*role, name),
             CommandBody::KeepSession { session } => self.security.keep_session(*session),
             CommandBody::CloseSession { session } => Ok(self.security.close_session(*session)),
@@ -103,6 +109,10 @@ impl ClusterState {
 
     /// What follows from a record, whatever its command was.
     fn sweep(&mut self, index: u64) {
+        for set in self.groups.due_deletions(&self.placement, &self.topics) {
+            let deleted = self.with_placement(index, |placement, cx| placement.delete_set(&set, cx));
+            assert!(deleted.is_ok(), "C5: the sets of a group are active");
+        }
         // A commit may close the old build to migrations, and a migration that ends releases its layout.
         self.with_placement(index, Placement::update_rollouts);
         self.with_groups(index, Groups::fence);
@@ -112,10 +122,12 @@ impl ClusterState {
         self.security.tenants_mut().sweep(self.placement.sets());
         self.with_tables(index, Tables::advance);
         self.with_groups(index, Groups::advance);
+        self.security.tenants_mut().attach_awaited(index, self.placement.sets(), &mut self.changes);
+        self.with_upkeep(index, Upkeep::advance);
     }
 
     /// Runs steps that may be refused after the first has changed the state, and then changes nothing.
-    fn atomically<T>(&mut self, steps: impl FnOnce(&mut Self) -> Result<T, Refusal>) -> Result<T, Refusal> {
+    pub(super) fn atomically<T>(&mut self, steps: impl FnOnce(&mut Self) -> Result<T, Refusal>) -> Result<T, Refusal> {
         let mut next = self.clone();
         let result = steps(&mut next)?;
         *self = next;
@@ -124,7 +136,7 @@ impl ClusterState {
 
     // ---- placement ----
 
-    fn with_placement<T>(
+    pub(super) fn with_placement<T>(
         &mut self,
         index: u64,
         call: impl FnOnce(&mut Placement, &mut placement::Context<'_>) -> T,
@@ -144,7 +156,7 @@ impl ClusterState {
         }
         self.security.check_join(join, self.placement.sets())?;
         let joined = self.with_placement(index, |placement, cx| placement.admit(join, cx))?;
-        tables::declare(&join.types, join.tables, &mut self.placement);
+        tables::declare(&join.types, join.tables, self.rules, &mut self.placement);
         self.with_placement(index, Placement::gather);
         Ok(joined)
     }
@@ -209,7 +221,10 @@ impl ClusterState {
             }
             GroupCommand::Checkpoint { group } => return self.groups.request_checkpoint(index, group),
             GroupCommand::Restore(request) => return self.atomically(|next| next.restore(index, request)),
-            GroupCommand::Move { group, to } => return self.groups.begin_move(index, group, to),
+            GroupCommand::Move { group, to } => {
+                return self.groups.begin_move(index, group, to).inspect(|_| self.upkeep.retry(&to.id));
+            }
+            GroupCommand::Delete { set } => return self.commit_and_delete(index, set),
             GroupCommand::Due { group, after } => self.groups.checkpoint_due(group, *after),
             GroupCommand::TimedOut { group, checkpoint } => self.groups.checkpoint_timed_out(index, group, *checkpoint),
             GroupCommand::Evacuate { group, incarnation } => {
@@ -219,6 +234,16 @@ impl ClusterState {
             }
         }
         Ok(Outcome::Done)
+    }
+
+    fn commit_and_delete(&mut self, index: u64, name: &str) -> Result<Outcome, Refusal> {
+        match self.placement.sets().named(name) {
+            Some(set) if self.groups.has_uncommitted(set, index, &self.placement, &self.topics) => {
+                self.groups.begin_deletion(index, set);
+                Ok(Outcome::Set { set: set.set, change: SetChange::Deleting, index })
+            }
+            _ => self.with_placement(index, |placement, cx| placement.delete_set(name, cx)),
+        }
     }
 
     fn group_reported(&mut self, index: u64, incarnation: u64, group: &str, event: &GroupEvent) {
@@ -278,9 +303,10 @@ impl ClusterState {
     // ---- topics ----
 
     fn with_topics<T>(&mut self, index: u64, call: impl FnOnce(&mut Topics, &mut topics::Context<'_>) -> T) -> T {
+        let rules = self.rules();
         let Self { request_ms, changes, placement, groups, security, .. } = self;
         let (request_ms, members) = (*request_ms, placement.members());
-        let mut cx = topics::Context { index, request_ms, changes, members, groups, tenants: security.tenants() };
+        let mut cx = topics::Context { index, rules, request_ms, changes, members, groups, tenants: security.tenants() };
         call(&mut self.topics, &mut cx)
     }
 
@@ -306,6 +332,7 @@ impl ClusterState {
             let tenants = self.security.tenants();
             self.placement.forget_migrations(|name| tenants.check_exists(tenant_of(name)).is_err());
         }
+        self.topics.tenants_changed(self.security.tenants());
         if *self.security.tenants().reservations() != reserved {
             self.with_placement(index, Placement::reservations_changed);
         }

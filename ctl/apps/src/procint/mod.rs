@@ -15,6 +15,7 @@ mod xes;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
@@ -30,7 +31,7 @@ use crate::driver::checks::Checks;
 use crate::driver::dialect::Dialect;
 use crate::driver::feed::{Feed, difference, hashed_sets};
 use crate::driver::input::decimal_mark;
-use crate::driver::output::Folder;
+use crate::driver::output::{Csv, Folder, Written};
 use crate::driver::stream::flush;
 use crate::driver::subscriber::Subscriber;
 use crate::driver::{Application, Stage};
@@ -41,7 +42,7 @@ pub(crate) struct ProcintArgs {
     /// procint: The allowed steps, with the columns `from`, `to` and `hours` [default: learnt from the first half of --input].
     #[arg(long, value_name = "FILE")]
     model: Option<PathBuf>,
-    /// procint: Take `case`, `activity` or `time` from a column with another name.
+    /// procint: Take `case`, `activity`, `time` or `lifecycle` from a column with another name, or with `FIELD=` from none.
     #[arg(long, value_name = "FIELD=COLUMN")]
     column: Vec<String>,
     /// procint: The form of times other than ISO 8601, such as `%d/%m/%Y %H:%M`.
@@ -66,6 +67,8 @@ pub(crate) struct Procint {
     log: Log,
     /// `None`: it is learnt half-way.
     model: Option<Model>,
+    /// The model that was learnt, for the page.
+    learnt: Arc<OnceLock<Model>>,
     is_synthetic: bool,
     out: Option<Folder>,
 }
@@ -96,7 +99,7 @@ impl Procint {
             (None, Some(_)) => None,
         };
         let out = args.out.as_deref().map(Folder::create).transpose()?;
-        Ok(Self { log, model, is_synthetic: input.is_none(), out })
+        Ok(Self { log, model, learnt: Arc::default(), is_synthetic: input.is_none(), out })
     }
 
     fn half(&self) -> usize {
@@ -123,6 +126,10 @@ impl Application for Procint {
         self.log.events.len() as u64
     }
 
+    fn write_input(&mut self, csv: &mut Csv<'_>) -> Written {
+        files::events(&self.log, csv)
+    }
+
     async fn run(self, stage: &Stage<'_>) -> CtlResult<Streamed> {
         let (log, half, mut published) = (&self.log, self.half(), Subscriber::<BTreeSet<Deviation>>::new());
         published.follow(stage.env, stage.session, ALERTS, |all, alert| _ = all.insert(alert.message)).await?;
@@ -134,7 +141,7 @@ impl Application for Procint {
         feed.half_way().await;
         let half_way = client::graph_of(half, stage).await?;
         stage.progress.say(&format!("after {} events the graph has {} steps", thousands(half as u64), half_way.len()));
-        let model = self.model.clone().unwrap_or_else(|| Model::learn(&half_way));
+        let model = self.model.clone().unwrap_or_else(|| self.learnt.get_or_init(|| Model::learn(&half_way)).clone());
         if self.model.is_none() {
             client::install(&model, log, stage).await?;
         }

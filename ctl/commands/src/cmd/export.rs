@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 use ringfleet_abi::SetId;
-use ringfleet_client::{Export, Session, StreamError};
+use ringfleet_client::{Export, Session, StreamError, rights};
 use ringfleet_records::write::{self, Options, Writer};
-use ringfleet_records::{Format, Layout};
+use ringfleet_records::{Format, KeySyntax, Layout};
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
@@ -63,14 +63,16 @@ async fn export(app: &App, args: &ExportArgs) -> CtlResult {
     }
     let cluster = app.cluster()?;
     let (set, ty) = files::find_set(app, &cluster, &args.set).await?;
+    rights::check_own(&set.name, "reads").map_err(|reason| CtlError::new(Exit::Refused, reason))?;
     let text_keys = key_type(&cluster, &set).await?.has_texts();
     let session = open_session(&cluster).await?;
     let stream = session.export(set.set_id(), app.global.deadline);
     let stream = stream.map_err(|error| CtlError::new(Exit::Refused, chain(&error)))?;
     let stream = States { stream, session, texts_of: text_keys.then(|| set.set_id()), timeout: app.global.deadline };
     let start = |output: Box<dyn Write + Send>| {
-        Writer::new(format, &Layout::of_state(&ty), output, Options { verbatim: args.verbatim, text_keys, ..options })
-            .map_err(unwritable)
+        let options =
+            Options { verbatim: args.verbatim, text_keys, key_syntax: KeySyntax::of_type(&ty.name), ..options };
+        Writer::new(format, &Layout::of_state(&ty), output, options).map_err(unwritable)
     };
     let mut exported = Exported { set: args.set.clone(), ..Exported::default() };
     let incomplete = |error: CtlError, rows| {

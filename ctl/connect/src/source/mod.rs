@@ -8,6 +8,7 @@
 
 mod dead_letters;
 mod decode;
+mod deliveries;
 mod feed;
 mod position;
 mod probe;
@@ -24,6 +25,7 @@ use ringfleet_config::by_name::NamedSet;
 
 use self::dead_letters::DeadLetters;
 use self::decode::Decoder;
+use self::deliveries::Deliveries;
 use self::feed::Feed;
 use self::probe::{Extents, Probe};
 use crate::failure::{Failure, Outcome};
@@ -39,11 +41,17 @@ const TOPIC_BYTES_MAX: usize = 80;
 pub(crate) async fn run(context: &Context<'_>, spec: &Source) -> Outcome {
     // It outlives the attempts: to open the name again would take it back from a newer process.
     let mut held = None;
-    context.keep_trying(async || attempt(context, spec, &mut held).await).await
+    let mut deliveries = Deliveries::default();
+    context.keep_trying(async || attempt(context, spec, &mut held, &mut deliveries).await).await
 }
 
-async fn attempt(context: &Context<'_>, spec: &Source, held: &mut Option<Producer>) -> Outcome {
-    let settings = Arc::new(Settings::read(context, &spec.kafka)?);
+async fn attempt(
+    context: &Context<'_>,
+    spec: &Source,
+    held: &mut Option<Producer>,
+    deliveries: &mut Deliveries,
+) -> Outcome {
+    let settings = Arc::new(Settings::read(context, &spec.kafka, group(context, spec).await?)?);
     let probe = Arc::new(Probe::new(&settings, spec.partitions.clone())?);
     // A process that cannot reach Kafka must not fence one that can.
     look(context, &probe).await?;
@@ -64,12 +72,26 @@ async fn attempt(context: &Context<'_>, spec: &Source, held: &mut Option<Produce
     if !context.monitor.is_failing() {
         context.monitor.works();
     }
+    deliveries.start(producer.set(), &starts);
     let durable = RefCell::new(starts);
-    let feed = Feed::new(context, producer, kind, dead_letters, &durable);
+    let feed = Feed::new(context, producer, kind, dead_letters, &durable, deliveries);
     tokio::select! {
         fed = feed.run(batches) => fed,
         failure = watch(context, &probe, extents, &durable) => Err(failure),
     }
+}
+
+/// The default consumer group.
+async fn group(context: &Context<'_>, spec: &Source) -> Outcome<String> {
+    let names = context.names();
+    if names.is_default() || spec.kafka.group.is_some() {
+        return Ok(names.source_group(0));
+    }
+    let attempt = || format!("looking up set {}", spec.set);
+    let directory = context.options.client.directory(context.options.timeout).await;
+    let sets = directory.map_err(|error| Failure::transient(attempt(), error))?.sets;
+    let set = sets.iter().find(|set| set.name == spec.set);
+    Ok(names.source_group(set.ok_or_else(|| Failure::transient(attempt(), "there is no such set"))?.set))
 }
 
 async fn look(context: &Context<'_>, probe: &Arc<Probe>) -> Outcome<Extents> {
@@ -185,9 +207,10 @@ async fn watch(
 impl From<ProducerError> for Failure {
     fn from(error: ProducerError) -> Self {
         match error {
-            ProducerError::Rewind { .. } | ProducerError::Unavailable { .. } | ProducerError::NoSuchSet { .. } => {
-                Self::transient("sending to the cluster", error)
-            }
+            ProducerError::Rewind { .. }
+            | ProducerError::Full { .. }
+            | ProducerError::Unavailable { .. }
+            | ProducerError::NoSuchSet { .. } => Self::transient("sending to the cluster", error),
             _ => Self::fatal("sending to the cluster", error),
         }
     }

@@ -11,7 +11,7 @@ const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures
 const FOLDER: Folder = Folder { since: 3, tag: 0xa1e7 };
 
 fn publishers() -> Vec<Publisher> {
-    vec![Publisher { set: 3, name: "accounts".into(), key_texts: vec!["Zoë".into()] }]
+    vec![Publisher { set: 3, name: "accounts".into(), key_texts: vec!["Zoë".into()], schema: None }]
 }
 
 /// Nine short messages and a long one.
@@ -136,6 +136,23 @@ fn a_copy_keeps_all_but_a_missing_segment_and_ends_where_a_store_is_lost() {
         assert_eq!(index(new.copy_topic(&topic, Some(&old), &new).await), Some(0));
         let problems = new.verify_topic(&topic).await.unwrap();
         assert!(matches!(&problems[..], [StoreError::Missing { key }] if key.ends_with("066")), "{problems:?}");
+    });
+}
+
+#[test]
+fn a_sweep_deletes_only_what_has_expired_and_the_last_checkpoint_then_begins_there() {
+    run(async |_, store, backend| {
+        let (checkpointed, count) = (topic_of(&store, 150).await, async || backend.list("topics").await.unwrap().len());
+        let mut topic = checkpointed.clone();
+        topic.spec.retention_ms = 1_000;
+        for (now_ms, index, objects) in [(1_700, 70, 80 + 1 + 1), (9_000, 150, 1)] {
+            topic.log.first = store.trim_topic(&topic, topic.log.first.unwrap(), now_ms).await;
+            assert_eq!((store.sweep_topic(&topic).await.unwrap(), count().await), (index, objects));
+            let mut restored = checkpointed.clone();
+            assert!(!store.verify_topic(&restored).await.unwrap().is_empty());
+            store.drop_expired(&mut restored).await.unwrap();
+            assert!(restored.log == topic.log && store.verify_topic(&restored).await.unwrap().is_empty());
+        }
     });
 }
 

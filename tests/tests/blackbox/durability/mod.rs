@@ -1,13 +1,16 @@
 //! Durable sets with real processes (C5).
 
+mod backlog;
 mod bulk;
 mod commands;
 mod encryption;
+mod full_shards;
 mod kills;
 mod methods;
 mod minio;
 mod producers;
 mod provenance;
+mod refused_input;
 mod room;
 mod s3_settings;
 mod shutdown;
@@ -15,6 +18,7 @@ mod soak;
 mod store_faults;
 mod topics;
 mod traps;
+mod upkeep;
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Output};

@@ -4,6 +4,8 @@ mod border;
 mod handlers;
 mod identity;
 mod limits;
+mod rights;
+mod sinks;
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,7 @@
 //! Durable topics: which segments a checkpoint commits, subscribers, and older nodes.
 
+mod retention;
+
 use super::*;
 use crate::{ClusterState, Command, Rules};
 use ringfleet_control::topics::{Folder, Segment, SegmentId, TopicInfo, TopicSpec, TopicVerb};
@@ -9,7 +11,7 @@ const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures
 
 impl Fleet {
     /// Two nodes, the journaled set `s` and the topic, after their first checkpoint.
-    fn publishing() -> Self {
+    pub(super) fn publishing() -> Self {
         let mut fleet = Self::of([]).upgraded();
         (1..=2).for_each(|node| fleet.join_reading(node, true));
         fleet.declare();
@@ -26,7 +28,7 @@ impl Fleet {
         self.cluster.plain(CommandBody::Topic(verb))
     }
 
-    fn topic(&self) -> TopicInfo {
+    pub(super) fn topic(&self) -> TopicInfo {
         self.cluster.state.topic_infos().remove(0)
     }
 
@@ -42,7 +44,7 @@ impl Fleet {
         GroupEvent::Published { prefix: group.prefix, recovery, moving_cut: None, segments }
     }
 
-    fn stage(&mut self, node: u32, stamp: u64, messages: u32) {
+    pub(super) fn stage(&mut self, node: u32, stamp: u64, messages: u32) {
         self.tell(self.incarnation(node), self.published(node, stamp, messages));
     }
 
@@ -51,7 +53,7 @@ impl Fleet {
         self.cluster.state.topic_log(TOPIC).unwrap().1.tail.iter().map(|entry| entry.segment.messages).collect()
     }
 
-    fn checkpoint(&mut self) -> CheckpointManifest {
+    pub(super) fn checkpoint(&mut self) -> CheckpointManifest {
         self.ask_for_checkpoint();
         self.finish_cut(0)
     }
@@ -116,6 +118,26 @@ fn the_tail_stays_short_and_only_committed_entries_become_pages() {
     assert!(fleet.checkpoint().topics[0].full_pages().is_empty());
     assert_eq!(fleet.checkpoint().topics[0].full_pages().len(), 128);
     assert_eq!(fleet.tail(), Vec::from_iter(129..=150));
+}
+
+#[test]
+fn a_subscriber_of_a_deleted_topic_skips_nothing_of_the_next_one() {
+    for (rules, returned) in [(Rules::V3, 10), (Rules::V4, 0)] {
+        let mut fleet = Fleet::publishing();
+        fleet.cluster.plain(CommandBody::SetRules { rules });
+        ["away", "forgotten"].into_iter().for_each(|name| _ = fleet.open(name, 0));
+        for _ in 0..2 {
+            fleet.request(TopicVerb::Delete { name: TOPIC.into() });
+            fleet.declare();
+        }
+        fleet.finish_cut(0);
+        fleet.stage(1, fleet.group().cut, 10);
+        fleet.checkpoint();
+        assert_eq!(fleet.topic().subscribers, []);
+        fleet.request(TopicVerb::Forget { name: TOPIC.into(), subscriber: "forgotten".into() });
+        ["away", "forgotten", "new"].into_iter().for_each(|name| _ = fleet.open(name, 10));
+        assert_eq!(Vec::from_iter(fleet.topic().subscribers.iter().map(|it| it.offset)), [returned, 10, 10]);
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use ringfleet_abi::DeviceIndex;
+use ringfleet_abi::answer::STAMP_RETURNED;
 use ringfleet_abi::{
     ActorId, Control, Envelope, Epoch, Flags, Hlc, KeySpace, RouteTarget, SetId, ShadowStep, ShardId, Status,
     TransferError, Verdict, VerdictBody, WorkerIndex,
@@ -86,6 +87,9 @@ struct Worker {
     gates: HashSet<u32>,
     /// Controls not carried out yet.
     controls: VecDeque<Control>,
+    /// It is in a slow handler until then.
+    busy_until_ns: u64,
+    skip_until: u64,
 }
 
 /// What a damaged device does to its 100th ingress envelope.
@@ -123,6 +127,8 @@ pub struct Device {
     closed: HashSet<u32>,
     /// Shards that were restored with timers.
     given_timers: HashSet<u32>,
+    /// What was taken off the delays of each shard's timers before they last started.
+    pub aged_ms: HashMap<u32, u64>,
     pub snapshots: u64,
     /// The ticket of a halt, and whether that is answered.
     halt: Option<(u64, bool)>,
@@ -156,6 +162,15 @@ pub struct Device {
     pub refuse_percent: u64,
     pub slots: u32,
     pub damage: Option<Damage>,
+    /// A set whose handlers take so long.
+    pub slow: Option<(SetId, u64)>,
+    /// Whether it gives no unread messages back.
+    pub keeps_backlog: bool,
+    returns_rings: bool,
+    /// Slots that it has given back.
+    pub skipped: u64,
+    pub returned: u64,
+    now_ns: u64,
 }
 
 impl Device {
@@ -177,6 +192,7 @@ impl Device {
             restoring: HashMap::new(),
             closed: HashSet::new(),
             given_timers: HashSet::new(),
+            aged_ms: HashMap::new(),
             snapshots: 0,
             halt: None,
             deferred: Vec::new(),
@@ -201,6 +217,12 @@ impl Device {
             refuse_percent: 0,
             slots,
             damage: None,
+            slow: None,
+            keeps_backlog: false,
+            returns_rings: false,
+            skipped: 0,
+            returned: 0,
+            now_ns: 0,
         }
     }
 
@@ -241,6 +263,9 @@ impl Device {
     pub fn submit(&mut self, control: Control) {
         match control {
             Control::Lease { deadline_ns } => self.lease_ns = deadline_ns,
+            Control::SkipIngress { .. } | Control::ReturnRings { .. } if self.keeps_backlog => {}
+            Control::SkipIngress { worker, until } => self.workers[usize::from(worker.0)].skip_until = until,
+            Control::ReturnRings { is_on } => self.returns_rings = is_on,
             Control::Shadow { ticket, step } if self.halt.is_none() || step.is_for_halted() => match step {
                 ShadowStep::Halt => (self.halt, self.included) = (Some((ticket, false)), Vec::new()),
                 ShadowStep::Include(set) => self.included.push(set),
@@ -317,6 +342,16 @@ impl Device {
         self.submit(Control::Restore { shard, epoch, digest: 0 });
     }
 
+    /// Notes the time in a row of its own.
+    pub fn age_image(image: ShardImage, elapsed_ms: u32) -> ShardImage {
+        let row = [u64::from(elapsed_ms), HANDLED, 0];
+        ShardImage { bytes: [&image.bytes[..], bytemuck::cast_slice(&row)].concat().into(), ..image }
+    }
+
+    pub fn is_closed(&self, shard: ShardId) -> bool {
+        self.closed.contains(&shard.pack())
+    }
+
     /// The state of a shard is its lineage and the sequence numbers of its actors. Odd shards claim timers; the first needs several chunks.
     fn capture(&mut self, shard: ShardId, checker: &Checker) -> ShardImage {
         let pieces = self.pieces_given.remove(&shard.pack()).unwrap_or(0);
@@ -351,6 +386,10 @@ impl Device {
         if timers != RestoreTimers::Parked {
             checker.last.retain(|(_, target), _| !Checker::is_of(*target, shard));
             checker.last.extend(of_kind(HANDLED).map(|&[sender, target, seq]| ((sender, target ^ HANDLED), seq)));
+        }
+        if let RestoreTimers::Running { elapsed_ms } = timers {
+            let before: u64 = rows[1..].iter().filter(|row| row[1] == HANDLED && row[2] == 0).map(|row| row[0]).sum();
+            self.aged_ms.insert(shard.pack(), before + u64::from(elapsed_ms));
         }
         let keeps_rounding = image.timers > 0 && timers == RestoreTimers::Running { elapsed_ms: 0 };
         assert!(!keeps_rounding, "C5, C8: a new timer of {shard} can overtake a restored one with the same delay");
@@ -426,13 +465,20 @@ impl Device {
         if self.halt.is_some_and(|(_, is_answered)| is_answered || rng.percent(50)) {
             return self.step_halted(rng, checker);
         }
+        self.now_ns = now_ns;
         for at in 0..self.workers.len() {
+            if now_ns < self.workers[at].busy_until_ns {
+                continue;
+            }
             while rng.percent(60) {
                 let Some(control) = self.workers[at].controls.pop_front() else { break };
                 self.carry_out(at, control, rng, checker);
             }
             for _ in 0..rng.below(24) {
                 let from_ring = rng.percent(50);
+                if now_ns < self.workers[at].busy_until_ns || self.hand_back(at, rng) {
+                    break;
+                }
                 let worker = &mut self.workers[at];
                 if from_ring && let Some(envelope) = worker.ring.pop_front() {
                     worker.ring_taken += 1;
@@ -451,6 +497,31 @@ impl Device {
         if let Some((version, _)) = self.flushing.take_if(|(_, ends)| is_past(ends)) {
             self.statuses.push_back(Status::RouteFlushed { version });
         }
+    }
+
+    /// Gives some unread messages back. Returns whether there were any.
+    fn hand_back(&mut self, at: usize, rng: &mut Rng) -> bool {
+        let (worker, before) = (&mut self.workers[at], self.skipped + self.returned);
+        let is_inside = |input: &VecDeque<Envelope>| input.front().is_some_and(Envelope::is_continuation);
+        if worker.taken < worker.skip_until && !is_inside(&worker.ingress) {
+            self.egress.push_back(Envelope::skipped(WorkerIndex(at as u16), worker.taken));
+            while (worker.taken < worker.skip_until) && worker.ingress.pop_front().is_some() {
+                (worker.taken, worker.done, self.skipped) = (worker.taken + 1, worker.done + 1, self.skipped + 1);
+                if !is_inside(&worker.ingress) && rng.percent(5) {
+                    break;
+                }
+            }
+        }
+        if self.returns_rings && !is_inside(&worker.ring) {
+            while let Some(slot) = worker.ring.pop_front() {
+                self.egress.push_back(Envelope { hlc: slot.hlc | STAMP_RETURNED, ..slot });
+                (worker.ring_taken, self.returned) = (worker.ring_taken + 1, self.returned + 1);
+                if !is_inside(&worker.ring) && rng.percent(5) {
+                    break;
+                }
+            }
+        }
+        self.skipped + self.returned > before
     }
 
     fn step_halted(&mut self, rng: &mut Rng, checker: &Checker) {
@@ -594,6 +665,9 @@ impl Device {
         if envelope.is_continuation() {
             self.handled += 1;
             return;
+        }
+        if let Some((_, cost_ns)) = self.slow.filter(|(set, _)| *set == to.set) {
+            self.workers[at].busy_until_ns = self.now_ns + cost_ns;
         }
         let lineage = self.lineages[&shard];
         if self.publishes {
