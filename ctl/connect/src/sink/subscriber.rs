@@ -86,8 +86,8 @@ fn first_start(start: Start, topic: &TopicInfo, is_younger: bool) -> topics::Sta
 /// Where to read on, given the subscriber's offset and the end of what the destination has `written`.
 pub(super) fn resume_offset(start: Start, topic: &TopicInfo, subscriber: u64, written: u64) -> u64 {
     // The checkpoint may be older than the sink. The subscriber has then begun anew, after messages that were published since.
-    let may_have_skipped =
-        start == Start::Latest && restored_end(topic).is_some_and(|end| (1..=end).contains(&written));
+    let may_have_skipped = start == Start::Latest
+        && restored_end(topic).is_some_and(|end| (1..=end).contains(&written) && subscriber > end);
     if may_have_skipped { written } else { subscriber.max(written) }
 }
 
@@ -112,5 +112,7 @@ mod tests {
         let resumed = |topic, written| resume_offset(Start::Latest, topic, 8, written);
         assert_eq!([0, 5, 6, 9].map(|written| resumed(&restored, written)), [8, 5, 8, 9]);
         assert_eq!(resumed(&new, 5), 8);
+        // An operator has passed messages of the checkpoint.
+        assert_eq!(resume_offset(Start::Latest, &restored, 5, 3), 5);
     }
 }
