@@ -1,7 +1,7 @@
 //! What a connector is called in Kafka and in a store, which tenants may share (C11).
 //!
-//! The tenant `default` has the names of release 5e14d803. Those of another tenant have its name, and the ID of the topic or set that
-//! the connector is about: a tenant that is deleted and declared again has none of its predecessor's, and a restore keeps a topic's.
+//! The tenant `default` has the names of release 5e14d803. Those of another tenant have its name, and a number that a restore keeps
+//! and a later tenant of that name does not: the ID of a sink's topic, or for a source the tenant's generation.
 
 use std::fmt::Display;
 
@@ -29,8 +29,8 @@ impl Names<'_> {
         self.group(format_args!("{topic_id:x}"))
     }
 
-    pub(crate) fn source_group(&self, set_id: u16) -> String {
-        self.group(format_args!("set-{set_id}"))
+    pub(crate) fn source_group(&self, generation: u32) -> String {
+        self.group(generation)
     }
 
     fn group(&self, id: impl Display) -> String {
@@ -58,12 +58,12 @@ mod tests {
     #[test]
     fn default_keeps_its_released_names_and_every_other_tenant_has_its_own() {
         let all =
-            |names: Names<'_>, id: u16| [names.sink_group(id.into()), names.source_group(id), names.folder(id.into())];
+            |names: Names<'_>, id: u32| [names.sink_group(id.into()), names.source_group(id), names.folder(id.into())];
         let [default, shop] = ["default", "shop"].map(|tenant| Names { cluster: "prod", tenant, connector: "out" });
         let released = ["ringfleet.prod.out", "ringfleet.prod.out", "sinks/out"];
         assert_eq!([all(default, 26), all(default, 27), all(shop.released().unwrap(), 26)], [released; 3]);
         assert!(default.released().is_none());
-        let own = ["ringfleet.prod.shop.out.1a", "ringfleet.prod.shop.out.set-26", "sinks/tenant_shop/out_1a"];
+        let own = ["ringfleet.prod.shop.out.1a", "ringfleet.prod.shop.out.26", "sinks/tenant_shop/out_1a"];
         assert_eq!(all(shop, 26), own);
         assert!(all(shop, 27).iter().all(|name| !own.contains(&name.as_str())));
     }

@@ -22,6 +22,7 @@ use std::time::Duration;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_client::{Producer, ProducerError};
 use ringfleet_config::by_name::NamedSet;
+use ringfleet_proto::control::credentials::{SecurityAnswer, SecurityVerb};
 
 use self::dead_letters::DeadLetters;
 use self::decode::Decoder;
@@ -85,13 +86,14 @@ async fn attempt(
 async fn group(context: &Context<'_>, spec: &Source) -> Outcome<String> {
     let names = context.names();
     if names.is_default() || spec.kafka.group.is_some() {
-        return Ok(names.source_group(0));
+        return Ok(names.source_group(1));
     }
-    let attempt = || format!("looking up set {}", spec.set);
-    let directory = context.options.client.directory(context.options.timeout).await;
-    let sets = directory.map_err(|error| Failure::transient(attempt(), error))?.sets;
-    let set = sets.iter().find(|set| set.name == spec.set);
-    Ok(names.source_group(set.ok_or_else(|| Failure::transient(attempt(), "there is no such set"))?.set))
+    let asked = context.options.client.security(SecurityVerb::View { have_version: None }, context.options.timeout);
+    let generation = match asked.await.map_err(|error| Failure::transient("looking up the tenant", error))? {
+        SecurityAnswer::View(Some(view)) => view.deleted_tenant(names.tenant).map(|deleted| deleted.generation()),
+        _ => None,
+    };
+    Ok(names.source_group(generation.unwrap_or(1)))
 }
 
 async fn look(context: &Context<'_>, probe: &Arc<Probe>) -> Outcome<Extents> {
