@@ -34,6 +34,9 @@ struct Flags {
     /// Operations and checks to switch off; see --list.
     #[arg(long, value_name = "NAME,...", default_value = "", hide_default_value = true)]
     skip: Skipped,
+    /// Hold the cluster at the rules and data protocol of release 5e14d803. Runs must then find its faults.
+    #[arg(long)]
+    held: bool,
     /// Runs to execute in parallel.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: u8,
@@ -84,7 +87,8 @@ fn campaign(flags: &Flags) -> Result<Totals, String> {
         while let Some(at) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(goes_on) {
             let plan = Plan::new(first.wrapping_add(at));
             let depth = flags.depth.unwrap_or(plan.depth);
-            let report = run(&Plan { steps: flags.steps, depth, skipped: flags.skip.clone(), ..plan });
+            let (steps, skipped, is_held) = (flags.steps, flags.skip.clone(), flags.held);
+            let report = run(&Plan { steps, depth, skipped, is_held, ..plan });
             lock(&totals).add(report.map_err(|error| format!("preparing a temporary folder: {error}"))?);
         }
         Ok(())

@@ -55,6 +55,8 @@ pub struct Plan {
     pub depth: Depth,
     /// What is switched off.
     pub skipped: Skipped,
+    /// The negative control: holds the cluster at the rules and the data protocol of release 5e14d803, which brings its faults back.
+    pub is_held: bool,
 }
 
 impl Plan {
@@ -65,17 +67,17 @@ impl Plan {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let depth = if seed.is_multiple_of(4) { Depth::T2 } else { Depth::T1 };
-        Self { seed, steps: Self::STEPS, depth, skipped: Skipped::default() }
+        Self { seed, steps: Self::STEPS, depth, skipped: Skipped::default(), is_held: false }
     }
 
     /// The command that runs it.
     #[must_use]
     pub fn command(&self) -> String {
-        let Self { seed, steps, depth, skipped } = self;
+        let Self { seed, steps, depth, skipped, is_held } = self;
         let skip = if *skipped == Skipped::default() { String::new() } else { format!(" --skip {skipped}") };
-        let depth = depth.name();
+        let (depth, held) = (depth.name(), if *is_held { " --held" } else { "" });
         format!(
-            "cargo run --release -p ringfleet-tests --bin sim -- model --seed {seed} --steps {steps} --depth {depth}{skip}"
+            "cargo run --release -p ringfleet-tests --bin sim -- model --seed {seed} --steps {steps} --depth {depth}{held}{skip}"
         )
     }
 }
@@ -126,7 +128,7 @@ thread_local! {
 /// If there is no temporary folder. Contexts, manifests and the key file are real files.
 pub fn run(plan: &Plan) -> std::io::Result<Report> {
     let (folder, world) = (tempfile::tempdir()?, World::new(plan.seed, plan.depth));
-    let (site, progress) = (Site::new(&world, plan.seed, folder.path())?, Rc::new(RefCell::new(Progress::default())));
+    let (site, progress) = (Site::new(&world, plan, folder.path())?, Rc::new(RefCell::new(Progress::default())));
     Location::simulate(Some(site.opener()));
     world.start(client(1), |env| {
         let (shell, progress) = (Shell::new(env, site.clone(), progress.clone()), progress.clone());

@@ -118,10 +118,13 @@ impl Driver {
         self.stay_down().await;
         self.start_all().await?;
 
+        // Such a cluster has no security backup.
+        let without = if self.plan.is_held { " --without revocations,tenants,grants,quotas,audit" } else { "" };
         // The first belongs to no team, so it can be restored whatever has become of those.
         lost.sort_by_key(|group| group.name != "clock");
         for (at, group) in lost.iter().enumerate() {
-            let line = format!("checkpoint restore {} --store {} --timeout 60s", group.prefix, group.store.location);
+            let line =
+                format!("checkpoint restore {} --store {} --timeout 60s{without}", group.prefix, group.store.location);
             self.shell.run(&admin, &line).await?;
             if at == 0 {
                 self.restore_teams().await?;

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use ringfleet_actor::TypeRegistry;
 use ringfleet_coordinator::{CoordinatorConfig, Peer};
+use ringfleet_coordinator_core::Rules;
 use ringfleet_env::Env;
 use ringfleet_gpu::CpuDeviceConfig;
 use ringfleet_link::{Role, Striping, file};
@@ -17,6 +18,7 @@ use ringfleet_proto::wire::Versions;
 use ringfleet_store::{Backend, Location};
 use tokio::sync::oneshot;
 
+use super::Plan;
 use crate::clock::WALL_START_MS;
 use crate::cluster::DEVICE;
 use crate::durable::store::{SimStore, StoreFault};
@@ -27,6 +29,8 @@ use crate::world::{End, World, addr_of, coordinator, data_dir, name_of, node, ro
 
 /// Few messages a round, so that a slow device builds a long backlog from few.
 pub const BATCH: u32 = 4;
+/// The data protocol of release 5e14d803.
+const RELEASED_PROTOCOL: u16 = 5;
 
 /// What the operator sees of a process.
 #[derive(Default)]
@@ -52,6 +56,7 @@ pub struct Site {
     processes: Arc<Mutex<BTreeMap<HostId, Process>>>,
     /// The first process that has ended by itself.
     unplanned: Arc<Mutex<Option<String>>>,
+    is_held: bool,
     workers: u16,
     drains_checkpoints: bool,
     rng: RefCell<Rng>,
@@ -59,8 +64,8 @@ pub struct Site {
 
 impl Site {
     /// A site of a shape that the seed decides, on which nothing runs.
-    pub fn new(world: &Arc<World>, seed: u64, folder: &Path) -> std::io::Result<Rc<Self>> {
-        let mut rng = Rng::new(seed, Purpose::Faults);
+    pub fn new(world: &Arc<World>, plan: &Plan, folder: &Path) -> std::io::Result<Rc<Self>> {
+        let mut rng = Rng::new(plan.seed, Purpose::Faults);
         let is_encrypted = rng.below(4) != 0;
         let site = Self {
             world: world.clone(),
@@ -73,6 +78,7 @@ impl Site {
             stores: RefCell::default(),
             processes: Arc::default(),
             unplanned: Arc::default(),
+            is_held: plan.is_held,
             workers: *rng.pick(&[1, 2]),
             drains_checkpoints: rng.below(4) == 0,
             rng: RefCell::new(rng),
@@ -164,6 +170,9 @@ impl Site {
         let peers = self.coordinators.iter().map(|&host| Peer { name: name_of(host), addr: addr_of(host).to_string() });
         let identity = self.world.authority.of(host);
         let mut config = CoordinatorConfig::new(&name_of(host), data_dir(), addr_of(host), peers.collect(), identity);
+        if self.is_held {
+            config.rules_newest = Rules::V3;
+        }
         // So that a start reads a snapshot too.
         config.timing.snapshot_every = 200;
         Box::pin(async move { ringfleet_coordinator::run_until(env, config, stop).await.map_err(|it| it.to_string()) })
@@ -187,7 +196,7 @@ impl Site {
             outbound_max: NodeConfig::OUTBOUND_MAX,
             join_deadline: NodeConfig::JOIN_DEADLINE,
             clients_max: NodeConfig::CLIENTS_MAX,
-            versions: Versions::default(),
+            versions: Versions::up_to(RELEASED_PROTOCOL).filter(|_| self.is_held).unwrap_or_default(),
         };
         let (mut options, location) = (NodeOptions::default(), self.node_store.borrow().clone());
         options.store = Some(StoreOptions { backend: self.backend(&location, host), location });

@@ -49,7 +49,7 @@ impl Driver {
         };
         let listed = self.shell.query(&admin, "store keys").await?;
         let held = listed.as_array().into_iter().flatten().filter(|row| row["in_key_file"] == true);
-        let kept: Vec<bool> = held.map(|row| row["writes"] == true || row["objects"] != 0).collect();
+        let kept: Vec<bool> = held.map(|row| row["removable"] != true).collect();
         self.shell.note(format_args!("of the keys in the file, these are kept: {kept:?}"));
         self.site.keep_keys(&kept).during("removing keys")?;
         // Nodes read the file every second.
