@@ -7,6 +7,8 @@ use ringfleet_actor::{Behaviour, Table, TypeDescriptor};
 pub const ENTRIES: Topic<Posted> = Topic::new("entries");
 /// Its one row tells which put it was.
 pub const RATES: Table<u64> = Table::new("rates");
+/// The name of that table.
+pub const RATES_NAME: &str = "rates";
 
 /// All types.
 pub fn types() -> [&'static TypeDescriptor; 3] {

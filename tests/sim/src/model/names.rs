@@ -10,7 +10,7 @@ use ringfleet_link::Role;
 use ringfleet_proto::control::tenants::{full_name, guest_name};
 use serde_json::{Value, json};
 
-use super::actors::{Account, Counter, ENTRIES, RATES};
+use super::actors::{Account, Counter, ENTRIES, RATES, RATES_NAME};
 use super::audit::SUBSCRIBER;
 use super::driver::{DEFAULT, Driver, StaleReader, TEAMS};
 use super::expected::{Book, DRAFT, FEED, Feed, LEDGER, Tenant, Topic};
@@ -207,7 +207,7 @@ impl Driver {
 
     /// Deletes it, unless its readers must keep it.
     async fn delete_table(&mut self, name: &'static str) -> Result<(), String> {
-        let deleted = self.shell.run(&self.tenants[name].operator, &format!("table delete {}", RATES.name())).await;
+        let deleted = self.shell.run(&self.tenants[name].operator, &format!("table delete {RATES_NAME}")).await;
         if !self.tenants[name].books.is_empty() {
             return refused(deleted, "sets read the table");
         }

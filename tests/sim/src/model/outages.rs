@@ -6,7 +6,7 @@ use ringfleet_client::Client;
 use ringfleet_proto::control::audit::{AuditLog, AuditPage};
 use ringfleet_proto::control::credentials::{SecurityAnswer, SecurityVerb};
 
-use super::actors::{ENTRIES, RATES};
+use super::actors::{ENTRIES, RATES_NAME};
 use super::driver::{DEFAULT, Driver, groups};
 use super::shell::{During, PATIENCE};
 use super::{Check, Op};
@@ -188,7 +188,7 @@ impl Driver {
             if let (Some(found), Some(topic)) = (found, &mut tenant.topic) {
                 topic.committed = topic.committed.min(found.subscribers.first().map(|subscriber| subscriber.offset));
             }
-            if tenant.books.is_empty() && tables.iter().all(|table| table.name != RATES.name() || table.version == 0) {
+            if tenant.books.is_empty() && tables.iter().all(|table| table.name != RATES_NAME || table.version == 0) {
                 tenant.rate = 0;
             }
         }
