@@ -6,7 +6,7 @@ use ringfleet_client::Client;
 use ringfleet_proto::control::audit::{AuditLog, AuditPage};
 use ringfleet_proto::control::credentials::{SecurityAnswer, SecurityVerb};
 
-use super::actors::{ENTRIES, RATES};
+use super::actors::{ENTRIES, RATES_NAME};
 use super::driver::{DEFAULT, Driver, groups};
 use super::shell::{During, PATIENCE};
 use super::{Check, Op};
@@ -118,10 +118,13 @@ impl Driver {
         self.stay_down().await;
         self.start_all().await?;
 
+        // Such a cluster has no security backup.
+        let without = if self.plan.is_held { " --without revocations,tenants,grants,quotas,audit" } else { "" };
         // The first belongs to no team, so it can be restored whatever has become of those.
         lost.sort_by_key(|group| group.name != "clock");
         for (at, group) in lost.iter().enumerate() {
-            let line = format!("checkpoint restore {} --store {} --timeout 60s", group.prefix, group.store.location);
+            let line =
+                format!("checkpoint restore {} --store {} --timeout 60s{without}", group.prefix, group.store.location);
             self.shell.run(&admin, &line).await?;
             if at == 0 {
                 self.restore_teams().await?;
@@ -185,7 +188,7 @@ impl Driver {
             if let (Some(found), Some(topic)) = (found, &mut tenant.topic) {
                 topic.committed = topic.committed.min(found.subscribers.first().map(|subscriber| subscriber.offset));
             }
-            if tenant.books.is_empty() && tables.iter().all(|table| table.name != RATES.name() || table.version == 0) {
+            if tenant.books.is_empty() && tables.iter().all(|table| table.name != RATES_NAME || table.version == 0) {
                 tenant.rate = 0;
             }
         }
