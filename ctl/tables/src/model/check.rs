@@ -70,10 +70,11 @@ pub(super) fn run(
             sample.explain(&wrong, options, rebuild).map(|cause| format!("; {cause}")).unwrap_or_default()
         );
     }
-    let has = |test: fn(&f64) -> bool| sample.rows.iter().flat_map(|row| &row.values).any(test);
+    // Rows without the marker of missing values pass too, so they settle only what they could have refuted.
+    let is_sparse_refuted = built.trained.doubts.iter().any(|(doubt, _)| *doubt == Doubt::Sparse)
+        && rebuild(&options.clone().missing(0.0)).is_ok_and(|other| !sample.differences(&other.model).is_empty());
     let mut settled = vec![Doubt::Rounds];
-    settled.extend(has(|value| value.is_nan()).then_some(Doubt::Marker));
-    settled.extend(has(|value| value.is_nan() || *value == 0.0).then_some(Doubt::Sparse));
+    settled.extend(is_sparse_refuted.then_some(Doubt::Sparse));
     Ok((sample.rows.len(), settled))
 }
 

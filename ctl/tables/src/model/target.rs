@@ -89,6 +89,10 @@ impl ModelTarget {
             };
             refuse!("it has {outputs} classes or outputs, but the table takes {}{hint}", self.outputs);
         }
+        if self.is_padded && outputs > 1 && !options.is_encoded {
+            let text = format!("`Score` answers with the first of its {outputs} outputs; `ScoreAll` gives all");
+            model.doubts.push((Doubt::Other, text));
+        }
         let positions = self.positions(model)?;
         let mut inputs = Vec::new();
         for (at, position) in positions.into_iter().enumerate() {
@@ -137,6 +141,15 @@ impl ModelTarget {
         let positions: Vec<usize> = found.into_iter().flatten().collect();
         if let Some(second) = (0..count).find(|at| positions[..*at].contains(&positions[*at])) {
             refuse!("two of its features match the handler's `{}`", declared[positions[second]]);
+        }
+        // `lag_-1` may not be `lag_1`.
+        let plain = |name: &str| name.replace(' ', "_").to_lowercase();
+        for (name, position) in own.iter().zip(&positions) {
+            if plain(name) != plain(&declared[*position]) {
+                model
+                    .doubts
+                    .push((Doubt::Other, format!("its `{name}` is taken for the handler's `{}`", declared[*position])));
+            }
         }
         Ok(positions)
     }

@@ -53,7 +53,6 @@ impl From<Activation> for Link {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Doubt {
     Rounds,
-    Marker,
     Sparse,
     Other,
 }

@@ -154,7 +154,7 @@ fn doubt_of_missing(model: &Trained) -> Option<(Doubt, String)> {
         None => {
             let text = "it has learnt from missing values, and the file does not say what marked them; \
                         set the option `missing` to nan, to the marker, or to 0 for a sparse matrix";
-            Some((Doubt::Marker, text.to_owned()))
+            Some((Doubt::Other, text.to_owned()))
         }
     }
 }

@@ -148,7 +148,10 @@ fn the_check_names_the_option_that_a_model_needs() {
     );
 
     assert_warns(&plain("mixed.ubj", 5), "does not say what marked them");
-    assert!(!checked("mixed.ubj", 5, |options| options).unwrap().warnings().concat().contains("marked"));
+    assert_warns(&checked("mixed.ubj", 5, |options| options).unwrap(), "does not say what marked them");
+    assert!(
+        !checked("mixed.ubj", 5, |options| options.missing(f32::NAN)).unwrap().warnings().concat().contains("marked")
+    );
 }
 
 #[test]
@@ -211,6 +214,7 @@ fn features_are_put_in_the_handlers_order_and_other_names_are_refused() {
     assert_refused(import("mixed.ubj", &MIXED[..4], &[]), "it needs `size`, but the handler passes `unit price`");
     assert_refused(import("days.txt", &["date"], &[]), "it needs `day`");
     assert!(import("days.txt", &["date"], &["date"]).is_ok());
+    assert_warns(&import("days.txt", &["-day"], &[]).unwrap(), "its `day` is taken for the handler's `-day`");
     assert_refused(
         import("sklearn-forest.json", &MIXED, &["age", "plan"]),
         "`age` is given as feature 0, but is feature 1",

@@ -103,3 +103,11 @@ fn several_outputs_are_scored_one_by_one_and_each_is_checked() {
         assert!(check(&damaged, 2).is_err(), "word {at}");
     }
 }
+
+#[test]
+fn the_signature_of_features_is_a_stored_format() {
+    let words = signature([("a", None), ("b", Some(&[][..])), ("c", Some(&["x", "y"][..]))]);
+    assert_eq!(words, [0x314e_4652, 0xa4f5_dd65, 0xe750_7877]);
+    let model = [&forest(0, 5.0)[..], &words].concat();
+    assert_eq!((check(&model, 2), signature_of(&model), signature_of(&two_layers())), (Ok(()), Some(words), None));
+}
