@@ -88,6 +88,15 @@ fn an_export_in_each_format_loads_back_unchanged() {
             ensure!(succeeds(&format!("export {set}")).await? == lines, "{file}");
         }
 
+        // This type hashes digits, so its keys must not come back as names.
+        cluster.apply("flights.aircraft", Keys::Hashed, 2).await?;
+        std::fs::write(cluster.local.folder().join("tails.csv"), "key\nN14228\n123\n")?;
+        succeeds("load flights.aircraft CountsAsked tails.csv").await?;
+        let aircraft = succeeds("export flights.aircraft").await?;
+        succeeds("export flights.aircraft aircraft.csv").await?;
+        succeeds("load flights.aircraft CountsAsked aircraft.csv").await?;
+        ensure!(aircraft.len() == 3 && succeeds("export flights.aircraft").await? == aircraft, "{aircraft:?}");
+
         let (code, said) = ctl(&cluster, "export first all.xlsx").await?;
         ensure!(code == 2 && said.contains("cannot write .xlsx"), "{said}");
         let (code, said) = ctl(&cluster, "load a Record all.jsonl --column balance= --default balance=-1").await?;

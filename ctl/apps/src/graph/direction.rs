@@ -22,6 +22,8 @@ pub(super) enum Direction {
 pub(super) struct Preamble {
     /// With the line that says so.
     pub direction: Option<(Direction, String)>,
+    /// Whether that line speaks of both directions.
+    pub is_doubtful: bool,
     /// Whether it has the banner of Matrix Market.
     pub is_matrix: bool,
     /// SNAP's `Edges: 3`.
@@ -55,6 +57,7 @@ impl Preamble {
             };
             if preamble.direction.is_none() {
                 preamble.direction = direction.map(|direction| (direction, place.to_string()));
+                preamble.is_doubtful = words.contains(&"directed") && words.contains(&"undirected");
             }
             if let ["nodes", _, "edges", edges] = words[..] {
                 preamble.edges = edges.parse().ok();
@@ -79,7 +82,7 @@ fn of_matrix(form: &[&str]) -> Result<Direction, &'static str> {
 fn of_prose(words: &[&str]) -> Option<Direction> {
     let at = words.iter().position(|word| matches!(*word, "directed" | "undirected"))?;
     let is_denied =
-        matches!(words[..at], [.., "not" | "non" | "un"]) || matches!(words[at + 1..], ["false" | "no", ..]);
+        matches!(words[..at], [.., "not" | "non" | "un"]) || matches!(words[at + 1..], ["false" | "no" | "0", ..]);
     Some(if (words[at] == "undirected") != is_denied { Direction::Undirected } else { Direction::Directed })
 }
 

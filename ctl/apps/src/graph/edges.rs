@@ -190,6 +190,9 @@ fn complete(
         both => format!("{both} of {listed} edges undirected"),
     };
     reading.note("direction", format_args!("{kind}, {cause}"));
+    if preamble.is_doubtful && is_undirected.is_none() {
+        reading.warn("a comment calls the graph both directed and undirected; pass --directed or --undirected");
+    }
     let unmarked = builder.edges.iter().filter(|(_, own)| own.is_none()).count() as u64;
     if is_undirected.is_none() && (1..listed).contains(&unmarked) {
         let taken = if declared == Direction::Directed { "directed" } else { "undirected" };
@@ -264,6 +267,7 @@ mod tests {
         }
         for (text, said) in [
             ("1 2 {'a': 'x, y', 'weight': np.float64(2.0)}\n2 3 {}\n", "pass --directed or --undirected"),
+            ("# from directed to undirected\n1 2 2\n2 3 1\n", "both directed and undirected"),
             ("1 2 2 1700000000\n2 3 1 1700000001\n", "`field 4` not read"),
             ("from to year weight\n1 2 1999 2\n2 3 2000 1\n", "`year` not read"),
             ("# Directed graph\n# Nodes: 3 Edges: 9\n1 2 2\n2 3 1\n", "announces 9 edges, and it has 2"),

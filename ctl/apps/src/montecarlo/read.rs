@@ -27,7 +27,7 @@ const RATES: RangeInclusive<f64> = -0.9..=0.9;
 const MONEYNESS: RangeInclusive<f64> = 1e-4..=1e4;
 
 /// The first three are required.
-const FIELDS: [Field; 11] = [
+const FIELDS: [Field; 12] = [
     ("underlying", &["ticker", "symbol"]),
     ("type", &["option type"]),
     ("quantity", &["qty"]),
@@ -37,15 +37,16 @@ const FIELDS: [Field; 11] = [
     ("strike", &["strike price"]),
     ("years", &["years to maturity", "years to expiry"]),
     ("rate", &["interest rate", "risk-free rate"]),
-    ("dividend", &["dividend yield", "div yield", "dividend rate", "foreign rate"]),
+    ("dividend", &["dividend yield", "div yield", "foreign rate"]),
     ("fixings", &[]),
+    ("side", &["direction", "long/short", "buy/sell"]),
 ];
 /// The fields that hold numbers.
 const NUMBERS: [usize; 7] = [2, 4, 5, 6, 7, 8, 9];
 /// Columns that books have and the model lacks, with what it assumes instead.
 const UNMODELLED: [(&[&str], &str); 4] = [
     (&["multiplier", "contract size", "lot size"], "`quantity` counts units of the underlying"),
-    (&["side", "direction", "long/short", "buy/sell", "position"], "only a negative `quantity` is short"),
+    (&["position", "action"], "only a negative `quantity`, or a `side`, makes a position short"),
     (&["style", "exercise", "exercise style", "barrier"], "options are European and have no barrier"),
     (&["currency", "ccy"], "all amounts are in one currency"),
 ];
@@ -237,9 +238,19 @@ fn row(table: &Table, names: &mut Vec<String>, units: &mut Units) -> CtlResult<R
         return Err(table.row_error(format_args!("more than {FACTORS_MAX} underlyings")));
     }
     names.extend((index == names.len()).then_some(underlying));
+    let (quantity, side) = (required("quantity", -1e15..=1e15)?, text("side")?);
+    let quantity = match side.to_lowercase().as_str() {
+        "" => quantity,
+        "long" | "buy" | "l" | "b" if quantity >= 0.0 => quantity,
+        "short" | "sell" | "s" => -quantity.abs(),
+        _ => {
+            let advice = "expected long or short; if the column means something else, pass --column side=";
+            return Err(table.row_error(format_args!("`{side}` is no side of a quantity of {quantity}; {advice}")));
+        }
+    };
     Ok(Row {
         place: table.reader.place(),
-        position: Position { name, underlying: index, quantity: required("quantity", -1e15..=1e15)?, option },
+        position: Position { name, underlying: index, quantity, option },
         spot: optional("spot", PRICES)?,
         volatility: optional("volatility", VOLATILITIES)?,
     })
@@ -352,6 +363,12 @@ mod tests {
             assert_eq!(dividend(column), 0.0);
             assert_said(&[&format!("there is no `dividend`; if it is meant, pass --column 'dividend={column}'")], 1);
         }
+        let sided = |side: &str, quantity: i32| {
+            let book = read(&format!("Side,{HEADER}{side},X,spot,{quantity},9,0.2,,,,\n"), None);
+            book.ok().map(|book| book.positions[0].quantity)
+        };
+        let quantities = [sided("Sell", 2), sided("short", -2), sided("Buy", 2), sided("Buy", -2)];
+        assert_eq!(quantities, [Some(-2.0), Some(-2.0), Some(2.0), None]);
         assert_eq!(dividend("Multiplier"), 0.0);
         assert_said(&["`Multiplier` is not read: `quantity` counts units"], 1);
         assert!(read(&format!("{HEADER}X,spot,1,9,0.2,,,,\nＸ.,spot,1,9,0.2,,,,\n"), None).is_ok());

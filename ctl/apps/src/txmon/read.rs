@@ -134,6 +134,9 @@ pub(super) fn ledger(path: &Path, dialect: &Dialect) -> CtlResult<(Vec<Entry>, A
             Accounts(names.list)
         }
     };
+    if let Some(name) = dialect.chosen("cents").filter(|name| !name.to_lowercase().contains("cent")) {
+        table.reading.warn(format_args!("`{}` is read as cents, so 12 means 0.12", excerpt(name)));
+    }
     let [first, last] = [0, ledger.len() - 1].map(|at| iso_time(ledger[at].transaction.time_ms as i64));
     table.reading.note("period", format_args!("{first} to {last}; amounts are cents"));
     table.report();
