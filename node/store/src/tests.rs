@@ -146,6 +146,7 @@ async fn read(store: &Store, checkpoint: &CheckpointRef) -> Result<Part, StoreEr
         shards.push(reader.shard(shard).await?);
     }
     Ok(Part {
+        captured_ms: None,
         incarnation: reader.incarnation(),
         shards,
         channels: reader.channels().await?,
