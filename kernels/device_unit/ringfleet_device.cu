@@ -1,0 +1,2 @@
+#include "kernel.cuh"
+#include "bench_seed.cuh"
