@@ -10,7 +10,8 @@ use ringfleet_tests::cluster::{PATIENCE, STEADY_LEASE_MS, TestCluster};
 use super::{HOUR_MS, add_to_counters, apply, counters, printed, small, start_nodes, stop_nodes};
 use crate::support::{BINARY, run};
 
-const HEAVY: Stir = Stir { steps: 8_000, ttl: 0 };
+/// Never ends. No single handler is long, because it is not interrupted, and a busy machine stretches it.
+const ENDLESS: Stir = Stir { steps: 300, ttl: u32::MAX };
 const LIGHT: Stir = Stir { steps: 1, ttl: 0 };
 
 fn steady(nodes: u16) -> impl FnOnce(&mut LocalConfig) {
@@ -59,7 +60,7 @@ fn a_final_checkpoint_does_not_wait_behind_the_backlog_of_another_set() {
         apply_swarm(&cluster, Durability::Volatile)?;
         ensure!(add_to_counters(&cluster).await? == 20);
         let session = cluster.session().await?;
-        stir(&cluster, &session, &Stir { ttl: 1_000, ..HEAVY }, 2_000).await?;
+        stir(&cluster, &session, &ENDLESS, 2_000).await?;
         stop_nodes(&mut cluster).await?;
         start_nodes(&mut cluster).await?;
         ensure!(add_to_counters(&cluster).await? == 40, "C5: an orderly stop lost state\n{}", cluster.last_logs());
@@ -77,8 +78,8 @@ fn full_durability_an_endless_backlog_is_moved_drained_checkpointed_and_deleted(
             let (first, session) = (apply_swarm(&cluster, durability)?, cluster.session().await?);
             ensure!(add_to_counters(&cluster).await? == 20);
             // These stay in the worker's rings, and the later ones in its ingress.
-            stir(&cluster, &session, &Stir { steps: 500, ttl: u32::MAX }, 100).await?;
-            stir(&cluster, &session, &Stir { ttl: u32::MAX, ..HEAVY }, 2_000).await?;
+            stir(&cluster, &session, &ENDLESS, 100).await?;
+            stir(&cluster, &session, &ENDLESS, 2_000).await?;
             let steps = async {
                 printed(&cluster, &format!("move shard swarm/0 --to {} --timeout 60s", other(first)), 0)?;
                 printed(&cluster, "checkpoint create", 0)?;
@@ -102,13 +103,13 @@ fn full_durability_a_moved_backlog_is_handled_once() {
         run(async |env| {
             let mut cluster = TestCluster::start(&env, BINARY, steady(2)).await?;
             let (first, session) = (apply_swarm(&cluster, durability)?, cluster.session().await?);
-            stir(&cluster, &session, &Stir { steps: 200, ttl: 3 }, 300).await?;
+            stir(&cluster, &session, &Stir { steps: 100, ttl: 3 }, 200).await?;
             stir(&cluster, &session, &LIGHT, 500).await?;
             printed(&cluster, &format!("move shard swarm/0 --to {} --timeout 60s", other(first)), 0)?;
             cluster.local.stop(other(first), PATIENCE).await?;
-            cluster.until("the backlog's end", async || Ok(times_stirred(&session).await? >= 1_700)).await?;
+            cluster.until("the backlog's end", async || Ok(times_stirred(&session).await? >= 1_300)).await?;
             session.flush().await?;
-            ensure!(times_stirred(&session).await? == 1_700, "{durability:?}\n{}", cluster.last_logs());
+            ensure!(times_stirred(&session).await? == 1_300, "{durability:?}\n{}", cluster.last_logs());
             cluster.stop().await
         });
     }
