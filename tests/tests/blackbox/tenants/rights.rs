@@ -18,9 +18,9 @@ static TABLE: LazyLock<String> = LazyLock::new(|| {
 });
 /// The columns, and what follows `ca issue` for each.
 const IDENTITIES: [(&str, &str); 6] = [
-    ("operator", "operator operator --tenant shop"),
-    ("client", "client client --tenant shop"),
-    ("viewer", "viewer viewer --tenant shop"),
+    ("shop-operator", "operator operator --tenant shop"),
+    ("shop-client", "client client --tenant shop"),
+    ("shop-viewer", "viewer viewer --tenant shop"),
     ("sets", "client sets --tenant shop --sets orders,fragile"),
     ("topics", "client topics --tenant shop --topics test.notebook"),
     ("admin", "operator admin"),
