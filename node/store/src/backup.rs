@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfleet_proto::control::audit::{AuditLog, AuditPage, Link, hex};
-use ringfleet_proto::control::backup::{Backup, folder_tag};
+use ringfleet_proto::control::backup::{Backup, Policy, folder_tag};
 
 use crate::frame::{self, Header};
 use crate::{Store, StoreError};
@@ -56,15 +56,24 @@ pub struct FoundBackup {
 }
 
 /// Several clusters may have gone on from one, as after a drill. The one with the latest change counts, with the revocations of all.
+/// The deletion of a tenant revokes its certificates, so that counts too.
 fn choose(mut related: Vec<Backup>, cluster: &str) -> Option<Backup> {
     if related.iter().any(|backup| backup.cluster == cluster) {
         related.retain(|backup| backup.cluster == cluster);
     }
     let last = related.iter().filter(|backup| !related.iter().any(|other| other.succeeds(backup)));
     let mut chosen = last.clone().max_by_key(|backup| backup.time_ms)?.clone();
-    for revocation in last.flat_map(|backup| &backup.policy.revocations) {
+    for revocation in last.clone().flat_map(|backup| &backup.policy.revocations) {
         if chosen.policy.revocations.iter().all(|known| known.credential != revocation.credential) {
             chosen.policy.revocations.push(revocation.clone());
+        }
+    }
+    for deleted in last.flat_map(|backup| &backup.policy.identities) {
+        let Policy { identities, tenants, .. } = &mut chosen.policy;
+        if deleted.deletions > identities.iter().find(|it| it.name == deleted.name).map_or(0, |it| it.deletions) {
+            tenants.retain(|tenant| tenant.name != deleted.name);
+            identities.retain(|identity| identity.name != deleted.name);
+            identities.push(deleted.clone());
         }
     }
     Some(chosen)

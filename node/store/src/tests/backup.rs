@@ -3,6 +3,8 @@
 use ringfleet_proto::control::audit::{AuditEntry, AuditEvent, AuditLog, AuditPage, Link};
 use ringfleet_proto::control::backup::{Ancestry, Backup, BackupLog, BackupVersion, PAGE_ENTRIES, Policy, folder_tag};
 use ringfleet_proto::control::credentials::{Credential, Revocation};
+use ringfleet_proto::control::identity::TenantIdentity;
+use ringfleet_proto::control::tenants::TenantSpec;
 
 use super::*;
 
@@ -91,6 +93,13 @@ fn a_restore_gets_the_last_successor_and_the_revocations_of_every_fork() {
         assert_eq!(names(found(&store).await), ["thief-3"]);
         write(&store, 1, (1, 8), |_| ()).await;
         assert_eq!(names(found(&store).await), ["thief-1", "thief-3"]);
+
+        let deleted = TenantIdentity { name: "shop".into(), id: 0, deletions: 1, deleted_ms: 9 };
+        let shop = TenantSpec { name: "shop".into(), ..TenantSpec::default() };
+        write(&store, 1, (1, 9), |it| it.policy.identities.push(deleted.clone())).await;
+        write(&store, 3, (1, 10), |drill| drill.policy.tenants.push(shop)).await;
+        let Backup { id, policy, .. } = found(&store).await;
+        assert_eq!((id, policy.tenants, policy.identities), (3, vec![], vec![deleted]));
     });
 }
 

@@ -48,6 +48,7 @@ impl Tenants {
         credentials: &mut Credentials,
         cx: &mut Context<'_>,
     ) -> Result<(), Refusal> {
+        self.check_none_deleted_since(policy)?;
         for old in &policy.tenants {
             let spec = self.merged_spec(old, cx)?;
             let about = |it: Refusal| Refusal::new(it.code, format!("tenant `{}`: {}", old.name, it.message));
@@ -79,6 +80,18 @@ impl Tenants {
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
         Ok(())
+    }
+
+    /// An import must not bring back a tenant that this cluster has deleted, or give its grants to a later one of that name.
+    fn check_none_deleted_since(&self, policy: &Policy) -> Result<(), Refusal> {
+        let granted = policy.grants.iter().flat_map(|(set, to)| [tenant_of(set), to.as_str()]);
+        let known = |name: &str| policy.identities.iter().find(|old| old.name == name).map_or(0, |old| old.deletions);
+        let mut named = policy.tenants.iter().map(|spec| spec.name.as_str()).chain(granted);
+        let Some(name) = named.find(|name| self.predecessors(name) > known(name)) else { return Ok(()) };
+        let message = format!(
+            "this cluster has deleted a tenant `{name}` that the backup still has; give --without tenants,grants"
+        );
+        Err(Refusal::new(RefusalCode::BadRequest, message))
     }
 
     /// A tenant of the backup gets its id back, unless it has sets here already. No deletion is forgotten.

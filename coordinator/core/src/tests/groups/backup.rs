@@ -137,7 +137,15 @@ fn a_refused_import_changes_nothing() {
         let Some(ImportStep::Finish(import)) = steps.last_mut() else { panic!("no last step") };
         import
     }
-    let cases: [(Spoil, &str); 5] = [
+    let cases: [(Spoil, &str); 6] = [
+        (
+            |new, _| {
+                let create = TenantChange::Apply(TenantSpec { name: "shop".into(), ..TenantSpec::default() });
+                let changes = [create, TenantChange::Delete { name: "shop".into() }];
+                changes.iter().cycle().take(4).for_each(|change| _ = new.audited(NOW_MS + 5, tenant(change.clone())));
+            },
+            "has deleted a tenant `shop`",
+        ),
         (|new, _| _ = new.audited(NOW_MS - 1, revoke("client/own")), "an audit log of its own"),
         (|_, steps| _ = steps.remove(0), "has interfered"),
         (
