@@ -10,6 +10,7 @@ use crate::tests::helpers::{TYPES, devices, document, report};
 use crate::{ClusterState, Command, CommandBody, Outcome, Rules, SecurityCommand};
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_control::audit::{Origin, Refused};
+use ringfleet_control::backup::{Import, ImportStep};
 use ringfleet_control::credentials::{Credential, CredentialChange, Holder, Revocation};
 use ringfleet_control::document::{FailurePolicy, OnFailure};
 use ringfleet_control::durability::{
@@ -18,6 +19,7 @@ use ringfleet_control::durability::{
 use ringfleet_control::tables::{TableReport, TableSchema, TableShape, TableVerb, TableVersion, TypeTables};
 use ringfleet_control::tenants::{Quota, TenantChange, TenantSpec, full_name, tenant_of};
 use ringfleet_control::topics::{Segment, SegmentId, TopicSpec, TopicVerb};
+use ringfleet_control::upkeep::{Job, Transfer, TransferFailure, UpkeepReport};
 use ringfleet_control::{
     CoordinatorView, CordonMode, Destination, DeviceChoice, DeviceKind, Durability, KeyType, Keys, MigrationEvent,
     MigrationPhase, MigrationReport, NodeProfile, PlacementPolicy, RebalanceMode, Refusal, RefusalCode, Released, Role,
@@ -106,6 +108,8 @@ const ACTIONS: &[Action] = &[
     (4, Rules::V3, History::change_tenant),
     (2, Rules::V4, History::upgrade_node),
     (2, Rules::V4, History::replace_tenant),
+    (3, Rules::V4, History::do_job),
+    (1, Rules::V4, History::import),
 ];
 
 impl History {
@@ -669,6 +673,44 @@ impl History {
             _ => SecurityCommand::Tenant(TenantChange::Apply(TenantSpec { name, ..TenantSpec::default() })),
         };
         self.request(CommandBody::Security(command));
+        None
+    }
+
+    fn do_job(&mut self) -> Option<()> {
+        let (incarnation, _) = self.any_node()?;
+        let report = match self.state().upkeep_job(incarnation, u64::MAX, |_| true) {
+            Some(Job::Transfer(Transfer { id, tables, topics, .. })) => {
+                let failure = self.rng.one_in(4).then(|| TransferFailure {
+                    time_ms: u64::MAX,
+                    reason: "full".into(),
+                    is_lost: false,
+                });
+                let (tables, topics) =
+                    (tables.into_iter().map(|it| it.folder), topics.into_iter().filter_map(|it| it.origin));
+                UpkeepReport::Transferred { id, tables: tables.collect(), topics: topics.collect(), failure }
+            }
+            Some(Job::Retention { topics, .. }) => {
+                let (topic, has_garbage) = self.rng.any(topics)?;
+                let (home, index) = (topic.log.home?, topic.log.entries);
+                if has_garbage && topic.log.first.is_none() {
+                    UpkeepReport::Swept { home, index }
+                } else {
+                    UpkeepReport::Trimmed { home, first: None, time_ms: self.now_ns / 1_000_000 }
+                }
+            }
+            _ => UpkeepReport::Transferred { id: 0, tables: Vec::new(), topics: Vec::new(), failure: None },
+        };
+        self.run(CommandBody::Upkeep(report));
+        None
+    }
+
+    /// Imports the cluster's own policy as that of another, with one more tenant and grant.
+    fn import(&mut self) -> Option<()> {
+        let mut policy = self.state().backup("a").map(|backup| backup.policy).unwrap_or_default();
+        policy.tenants.push(TenantSpec { name: "risk".into(), ..TenantSpec::default() });
+        policy.grants.push((self.rng.pick(SETS).into(), "risk".into()));
+        let import = Import { folder: self.rng.below(20).to_string(), policy, ..Import::default() };
+        self.request(CommandBody::Import(ImportStep::Finish(Box::new(import))));
         None
     }
 
