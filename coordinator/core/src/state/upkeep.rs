@@ -100,6 +100,11 @@ impl ClusterState {
     pub fn backup(&self, store: &str) -> Option<Backup> {
         let (store, successor) = self.upkeep.stores(&self.groups).find(|(known, _)| known.id == store)?;
         let (audit, (id, _, ancestry)) = (self.security.audit(), self.upkeep.identity());
+        // No entry of the audit log marks the end of a set's final checkpoint, so the backup of its deletion must lack its grants.
+        let stays = |name: &str| self.set_named(name).is_none_or(|set| !self.groups.is_deleting(set));
+        let mut policy = self.security.policy(self.placement.sets());
+        policy.grants.retain(|(set, _)| stays(set));
+        policy.creators.retain(|(set, _)| stays(set));
         Some(Backup {
             cluster: self.cluster.clone(),
             id,
@@ -109,7 +114,7 @@ impl ClusterState {
             location: store.location.clone(),
             moved_to: successor.map(|to| to.location.clone()),
             ancestry: ancestry.clone(),
-            policy: self.security.policy(self.placement.sets()),
+            policy,
             logs: AuditLog::ALL.map(|log| audit.backup(log)),
         })
     }

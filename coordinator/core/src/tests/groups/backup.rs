@@ -199,6 +199,15 @@ fn a_cluster_that_imports_a_part_does_not_answer_for_the_other_ones_checkpoints(
 }
 
 #[test]
+fn a_backup_has_no_grant_of_a_set_that_awaits_its_final_checkpoint() {
+    let mut fleet = Fleet::secured();
+    fleet.finish_cut(0);
+    fleet.command(GroupCommand::Delete { set: "s".into() });
+    assert_eq!(fleet.group().sets.len(), 1);
+    assert_eq!(fleet.backup().policy.grants, [("v".to_owned(), "shop".to_owned())]);
+}
+
+#[test]
 fn a_full_log_is_imported_whole() {
     let (mut old, mut new) = (Fleet::secured(), Fleet::under_rules_4());
     let refusals = vec![Refused::default(); ENTRIES_KEPT + 70];
