@@ -137,7 +137,15 @@ fn a_refused_import_changes_nothing() {
         let Some(ImportStep::Finish(import)) = steps.last_mut() else { panic!("no last step") };
         import
     }
-    let cases: [(Spoil, &str); 5] = [
+    let cases: [(Spoil, &str); 6] = [
+        (
+            |new, _| {
+                let create = TenantChange::Apply(TenantSpec { name: "shop".into(), ..TenantSpec::default() });
+                let changes = [create, TenantChange::Delete { name: "shop".into() }];
+                changes.iter().cycle().take(4).for_each(|change| _ = new.audited(NOW_MS + 5, tenant(change.clone())));
+            },
+            "has deleted a tenant `shop`",
+        ),
         (|new, _| _ = new.audited(NOW_MS - 1, revoke("client/own")), "an audit log of its own"),
         (|_, steps| _ = steps.remove(0), "has interfered"),
         (
@@ -188,6 +196,15 @@ fn a_cluster_that_imports_a_part_does_not_answer_for_the_other_ones_checkpoints(
     new.cluster.create(durable("s", Durability::Journal));
     assert!(!new.backup().succeeds(&old.backup()) && new.backup().ancestry.folders.len() == 1);
     assert!(new.cluster.state.knows_folder(&old.group().prefix));
+}
+
+#[test]
+fn a_backup_has_no_grant_of_a_set_that_awaits_its_final_checkpoint() {
+    let mut fleet = Fleet::secured();
+    fleet.finish_cut(0);
+    fleet.command(GroupCommand::Delete { set: "s".into() });
+    assert_eq!(fleet.group().sets.len(), 1);
+    assert_eq!(fleet.backup().policy.grants, [("v".to_owned(), "shop".to_owned())]);
 }
 
 #[test]
