@@ -129,7 +129,7 @@ thread_local! {
 pub fn run(plan: &Plan) -> std::io::Result<Report> {
     let (folder, world) = (tempfile::tempdir()?, World::new(plan.seed, plan.depth));
     let (site, progress) = (Site::new(&world, plan, folder.path())?, Rc::new(RefCell::new(Progress::default())));
-    Location::simulate(Some(site.opener()));
+    Location::simulate(Some(Box::new(site.opener())));
     world.start(client(1), |env| {
         let (shell, progress) = (Shell::new(env, site.clone(), progress.clone()), progress.clone());
         let driver = Driver::new(plan, site.clone(), shell);

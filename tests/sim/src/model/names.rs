@@ -139,20 +139,25 @@ impl Driver {
         Ok(())
     }
 
-    /// Lets all messages of a topic expire. One without a group comes first.
+    /// Lets all messages of a topic expire, at times after deleting its group.
     pub async fn expire(&mut self) -> Result<(), String> {
+        let may_be_orphan = self.checks(Check::Retention);
         let has_messages = |tenant: &Tenant| tenant.topic.as_ref().is_some_and(|topic| !topic.entries.is_empty());
-        let orphan = self.pick_tenant(|tenant| has_messages(tenant) && !tenant.has_group());
-        let orphan = orphan.filter(|_| self.checks(Check::Retention));
-        let Some(name) = orphan.or(self.pick_tenant(|tenant| has_messages(tenant) && tenant.has_group())) else {
+        let Some(name) = self.pick_tenant(|it| has_messages(it) && (may_be_orphan || it.has_group())) else {
             return Ok(());
         };
+        if self.one_in(3) && may_be_orphan {
+            for set in self.tenants[name].sets() {
+                self.delete_set(name, set).await?;
+            }
+        }
+        let is_orphan = !self.tenants[name].has_group();
         self.audit().await?;
         self.apply_topic(name, "1s").await?;
         let Tenant { operator, topic: Some(topic), .. } = &self.tenants[name] else { return Ok(()) };
         let is_empty = async || {
             self.shell.env.sleep(Duration::from_secs(1)).await;
-            if orphan.is_none() {
+            if !is_orphan {
                 self.shell.query(operator, "checkpoint create default").await?;
             }
             let shown = self.shell.query(operator, &format!("topic show {}", ENTRIES.name())).await?;
@@ -161,7 +166,7 @@ impl Driver {
         };
         let (subject, emptied) =
             (full_name(name, ENTRIES.name()), async || self.shell.within(RETENTION_LIMIT, is_empty).await);
-        if orphan.is_some() {
+        if is_orphan {
             self.check(Check::Retention, &subject, emptied).await?
         } else {
             emptied().await?

@@ -49,7 +49,7 @@ impl Driver {
 
     /// A drain, or a planned stop of a node or of all. None may lose anything durable, and only the last anything at all.
     pub async fn stop(&mut self, op: Op) -> Result<(), String> {
-        let mut backlog = self.build_backlog().await?;
+        let backlog = self.build_backlog().await?;
         let host = backlog.as_ref().map_or(*self.rng.pick(&self.site.nodes), |backlog| backlog.host);
         match op {
             Op::Drain => {
@@ -62,15 +62,12 @@ impl Driver {
             }
             _ => {
                 self.terminate(&self.site.hosts()).await?;
-                if let Some(backlog) = backlog.take() {
-                    self.end_backlog(backlog, false).await?;
-                }
                 self.stay_down().await;
                 self.start_all().await?;
             }
         }
         match backlog {
-            Some(backlog) => self.end_backlog(backlog, true).await,
+            Some(backlog) => self.end_backlog(backlog, op != Op::StopAll).await,
             None => Ok(()),
         }
     }

@@ -128,9 +128,9 @@ impl Site {
     }
 
     /// How nodes and subcommands reach a store by its location.
-    pub fn opener(self: &Rc<Self>) -> Box<dyn Fn(&Location) -> Arc<dyn Backend>> {
+    pub fn opener(self: &Rc<Self>) -> impl Fn(&Location) -> Arc<dyn Backend> + use<> {
         let site = self.clone();
-        Box::new(move |location| site.backend(&location.to_string(), current_host()))
+        move |location| site.backend(&location.to_string(), current_host())
     }
 
     /// A location that was never used.

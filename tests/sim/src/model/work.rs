@@ -170,7 +170,9 @@ impl Driver {
         if is_kept {
             self.check(super::Check::State, "the set busy", compare).await?;
         }
-        for (client, _) in &sessions {
+        for (client, session) in &sessions {
+            // A stop of the whole cluster breaks their channels.
+            _ = self.shell.flush(session).await;
             self.shell.close(client).await;
         }
         Ok(())
