@@ -1,15 +1,16 @@
 //! Seeds of the model-based test of administration. For fresh ones, see `docs/internals/simulator.md`.
 
-use ringfleet_sim::model::{Plan, Report, run};
+use clap::ValueEnum;
+use ringfleet_sim::model::{Op, Plan, Report, run};
 use ringfleet_sim::run::quiet_panics;
 
-/// What the product does not pass yet.
-const SKIPPED: &str = "overfill,backlog,move-store,deleted,lineage,backup,retention,unread,commands";
+fn report(plan: &Plan) -> Report {
+    quiet_panics();
+    run(plan).expect("a temporary folder")
+}
 
 fn passes(seed: u64, steps: u32) -> Report {
-    quiet_panics();
-    let plan = Plan { steps, skipped: SKIPPED.parse().expect("known names"), ..Plan::new(seed) };
-    let report = run(&plan).expect("a temporary folder");
+    let report = report(&Plan { steps, ..Plan::new(seed) });
     if let Some(failure) = report.failure() {
         panic!("{failure}");
     }
@@ -18,5 +19,34 @@ fn passes(seed: u64, steps: u32) -> Report {
 
 #[test]
 fn two_runs_of_a_seed_are_the_same() {
-    assert_eq!(passes(1, 3).hash, passes(1, 3).hash);
+    assert_eq!(passes(5, 2).hash, passes(5, 2).hash);
+}
+
+#[test]
+fn readers_see_what_the_model_says() {
+    for seed in [3, 6, 8] {
+        passes(seed, 6);
+    }
+}
+
+#[test]
+fn a_cluster_that_is_held_at_the_released_rules_shows_their_faults() {
+    for (ops, seed, found) in [
+        (&[Op::Post, Op::Tenant][..], 4, "lineage: shop/ledger: `explain`"),
+        (&[Op::Post, Op::MoveStore], 1, "provenance: ledger: `explain`"),
+        (&[Op::Revoke, Op::Restore], 5, "restore: "),
+    ] {
+        let mut plan = Plan { steps: 3, is_held: true, ..Plan::new(seed) };
+        plan.skipped.ops = Op::value_variants().iter().copied().filter(|op| !ops.contains(op)).collect();
+        let violation = report(&plan).violation.unwrap_or_default();
+        assert!(violation.starts_with(found), "`{violation}` from {}", plan.command());
+    }
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
+fn full_seeds_readers_see_what_the_model_says() {
+    for seed in 1..=12 {
+        passes(seed, Plan::STEPS);
+    }
 }
