@@ -265,7 +265,7 @@ fn a_handler_passes_categories_as_it_declares() {
     features[3].1 = Some(&["99999", "20.0", "-5"]);
     features[4].1 = Some(&["large", "small"]);
     for name in ["mixed.ubj", "mixed.txt", "sklearn-boosting.json"] {
-        let model = import_declared(&file(name), &declaring(&features, 1), &checking(name)).unwrap();
+        let model = import_declared(&file(name), &declaring(&features, 1), &checking(name).missing(f32::NAN)).unwrap();
         assert_eq!(model.warnings(), ["it was trained without `team` of `plan`, which will count as missing"]);
         assert_eq!(
             ringfleet_abi::model::signature_of(bytemuck::cast_slice(model.bytes())),

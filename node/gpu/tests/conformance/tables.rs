@@ -328,7 +328,7 @@ fn several_outputs_have_the_same_bits_on_every_device() {
             assert_eq!(replies.iter().map(bits).collect::<Vec<_>>(), expected);
             assert!(expected.iter().collect::<BTreeSet<_>>().len() > 80, "the model tells the vectors apart");
         }
-        assert_eq!(rig.failure(set, 9, &Features { values: [0.0; FEATURES] }).fault, Fault::OutOfBounds.code());
+        assert_eq!(rig.failure(set, 6, &Features { values: [0.0; FEATURES] }).fault, Fault::OutOfBounds.code());
     }
 }
 
