@@ -7,7 +7,6 @@ use ringfleet_actor::{AnyTable, FieldType, Plain};
 use ringfleet_actors::txmon::ledger::{Kind, LedgerProblem, Transaction};
 use ringfleet_actors::txmon::v2::rules::{DEFAULT_RULES, FEATURES, MODEL, Rules};
 use ringfleet_client::tables::{TableSchema, TableShape};
-use ringfleet_commands::out;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_demo_data::{TXMON_MODELS, TXMON_RULES};
 use ringfleet_records::read::{Column, Input, Options, Reader};
@@ -18,6 +17,7 @@ use super::ledger::{Accounts, Entry, Policy, RULE_NAMES, country};
 use crate::driver::dialect::{self, Dialect, Field, Names, advised};
 use crate::driver::input::Table;
 use crate::driver::output::iso_time;
+use crate::driver::reading::Reading;
 use crate::driver::source::Source;
 
 /// The ledger is held in memory, so a longer one is refused.
@@ -44,7 +44,10 @@ fn model(path: Option<&Path>, built_in: &[u8]) -> CtlResult<Vec<u8>> {
     let imported = import_declared(file.as_deref().unwrap_or(built_in), &schema, &ModelOptions::default());
     let imported = imported.map_err(|error| CtlError::usage(&attempt, error))?;
     if let Some(path) = path {
-        imported.warnings().iter().for_each(|warning| out::say(format_args!("warning: {}: {warning}", path.display())));
+        let mut reading = Reading::new(&path.display().to_string());
+        reading.note("features", format_args!("matched by name, if it has names, with {}", FEATURES.join(", ")));
+        imported.warnings().iter().for_each(|warning| reading.warn(warning));
+        reading.print(imported.description());
     }
     Ok(imported.bytes().to_vec())
 }
@@ -256,6 +259,15 @@ mod tests {
         assert_eq!(read, [(country("DE"), Some(Rule::FanIn), 2), (0, Some(Rule::Model), 1)]);
         let error = with_file(text.replace("Model", "fraud"), ledger).expect_err("an unknown label");
         assert!(error.starts_with("line 3: `fraud` is no label; expected velocity"), "{error}");
+    }
+
+    #[test]
+    fn a_model_from_a_file_is_described() {
+        assert_eq!(
+            with_file(TXMON_MODELS[1], |path| model(Some(path), &[])).ok(),
+            Some(model(None, TXMON_MODELS[1]).expect("a model"))
+        );
+        crate::driver::reading::assert_said(&[": XGBoost", "with cents, is_transfer, hour"], 2);
     }
 
     #[test]
