@@ -22,6 +22,8 @@ use crate::now::{NS_PER_MS, Now};
 const START_WAIT_MS: u64 = 500;
 /// The longest pause for a cut, and the wait for a shard of a group that has no clients yet.
 const CUT_TIMEOUT_MS: u64 = 10_000;
+/// The longest pause for a final cut. It keeps no client waiting, and another attempt would be no faster.
+const FINAL_CUT_TIMEOUT_MS: u64 = 300_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cut {
@@ -36,6 +38,15 @@ pub(super) struct Cut {
 pub(super) type Upload = Box<PartUpload>;
 
 impl Group {
+    /// Whether it has served, and is closed for a stop, a deletion or another store.
+    pub(super) fn is_closing(&self) -> bool {
+        self.view.open.is_empty() && self.view.committed > 0
+    }
+
+    fn cut_timeout_ms(&self) -> u64 {
+        if self.is_closing() { FINAL_CUT_TIMEOUT_MS } else { CUT_TIMEOUT_MS }
+    }
+
     pub(super) fn see_cut(&mut self, before: u64, now: Now) {
         let (id, committed, cutting) = (self.view.cut, self.view.committed, self.view.cutting);
         if id != before || !cutting {
@@ -100,8 +111,8 @@ impl Durable {
                 self.record(group, cut, None, cx);
                 Phase::Resuming(Vec::new())
             }
-            _ if self.has_passed(cx.now, cut.began_ns + CUT_TIMEOUT_MS * NS_PER_MS) => {
-                return Err(format!("a device did not drain its queues within {} s", CUT_TIMEOUT_MS / 1000));
+            _ if self.has_passed(cx.now, cut.began_ns + group.cut_timeout_ms() * NS_PER_MS) => {
+                return Err(format!("a device did not drain its queues within {} s", group.cut_timeout_ms() / 1000));
             }
             _ => return Ok(None),
         }))
@@ -128,8 +139,8 @@ impl Durable {
             _ => Next::Drain("shadows are off"),
         };
         Ok(Some(match next {
-            Next::Wait if self.has_passed(cx.now, cut.began_ns + CUT_TIMEOUT_MS * NS_PER_MS) => {
-                return Err(format!("a device did not copy its shards within {} s", CUT_TIMEOUT_MS / 1000));
+            Next::Wait if self.has_passed(cx.now, cut.began_ns + group.cut_timeout_ms() * NS_PER_MS) => {
+                return Err(format!("a device did not copy its shards within {} s", group.cut_timeout_ms() / 1000));
             }
             Next::Wait => return Ok(None),
             Next::Enter(phase) => phase,

@@ -15,6 +15,8 @@ use crate::now::NS_PER_MS;
 const SETTLE_MS: u64 = 6 * INGRESS_PATIENCE_MS;
 /// How long it then waits for them to halt. After either it drains the devices instead.
 const PATIENCE_MS: u64 = 250;
+/// The same for a final cut. A halt waits for one slow handler, and a drain for one in each of its steps.
+const FINAL_PATIENCE_MS: u64 = 5_000;
 
 /// A shadow that this node has asked its devices for, and not dropped.
 #[derive(Debug)]
@@ -105,6 +107,7 @@ impl Durable {
         let Some(at) = self.shadows.iter().position(|shadow| shadow.halts() && shadow.is_wanted_by(group)) else {
             return Next::Drain("its shadow was dropped");
         };
+        let patience_ms = if group.is_closing() { FINAL_PATIENCE_MS } else { PATIENCE_MS };
         let shadow = &mut self.shadows[at];
         let reason = if shadow.is_refused || shadow.is_lost {
             "a device has no room for a copy, is in safe mode, or has lost a GPU"
@@ -118,7 +121,7 @@ impl Durable {
             let keys = |&set: &u16| cx.residence.set(SetId(set)).map(|it| (SetId(set), (it.keys, it.shards)));
             let (homes, sets) = (group.shards.iter().filter_map(home), group.view.sets.iter().filter_map(keys));
             return Next::Record(ShadowCut { ticket: shadow.ticket, homes: homes.collect(), sets: sets.collect() });
-        } else if shadow.step == ShadowStep::Halt && self.has_passed(cx.now, since_ns + PATIENCE_MS * NS_PER_MS) {
+        } else if shadow.step == ShadowStep::Halt && self.has_passed(cx.now, since_ns + patience_ms * NS_PER_MS) {
             "workers did not halt in time"
         } else {
             return Next::Wait;
