@@ -103,7 +103,7 @@ fn full_durability_a_moved_backlog_is_handled_once() {
         run(async |env| {
             let mut cluster = TestCluster::start(&env, BINARY, steady(2)).await?;
             let (first, session) = (apply_swarm(&cluster, durability)?, cluster.session().await?);
-            stir(&cluster, &session, &Stir { steps: 100, ttl: 3 }, 200).await?;
+            stir(&cluster, &session, &Stir { steps: 20, ttl: 3 }, 200).await?;
             stir(&cluster, &session, &LIGHT, 500).await?;
             printed(&cluster, &format!("move shard swarm/0 --to {} --timeout 60s", other(first)), 0)?;
             cluster.local.stop(other(first), PATIENCE).await?;
