@@ -70,7 +70,7 @@ impl Replica {
             self.snapshots.add_bytes(&snapshot);
             if self.index.is_multiple_of(4 * RECORDS_PER_SNAPSHOT) {
                 let restarted = ClusterState::from_snapshot(&snapshot).unwrap();
-                assert!(restarted == self.state, "a snapshot holds the whole state");
+                assert!(restarted == self.state, "a snapshot lacks state: {}", difference(&self.state, &restarted));
                 self.state = restarted;
             }
             self.query();
@@ -114,6 +114,13 @@ impl Replica {
     fn line(&self, seed: u64) -> String {
         format!("{seed} {:016x} {:016x}", self.snapshots.0, self.replies.0)
     }
+}
+
+/// The lines of `before` around the first that differs.
+fn difference(before: &ClusterState, after: &ClusterState) -> String {
+    let (before, after) = (format!("{before:#?}"), format!("{after:#?}"));
+    let same = before.lines().zip(after.lines()).take_while(|(one, other)| one == other).count();
+    Vec::from_iter(before.lines().skip(same.saturating_sub(6)).take(20)).join("\n")
 }
 
 fn replay(seed: u64, records: u64, skipped: Option<u64>) -> Replica {

@@ -109,7 +109,7 @@ fn has_leftovers(store: &str, groups: &Groups, tables: &Tables, topics: &Topics)
 
 impl Upkeep {
     pub(crate) fn is_unused(&self) -> bool {
-        self.revision == 0
+        *self == Self::default()
     }
 
     /// Whether a restore from this folder needs no import.
