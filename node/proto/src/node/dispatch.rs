@@ -251,7 +251,9 @@ impl NodeProto {
                 }
             }
             Request::Scan { id, shard, from_key, failed_only } => {
-                if !self.may_read(link, shard.set) || !self.scans.start(link, id, shard, from_key, failed_only) {
+                // C5: until its journal is replayed, a restored shard lacks messages that were acknowledged.
+                let may_scan = self.may_read(link, shard.set) && !self.durable.is_recovering(shard.set);
+                if !may_scan || !self.scans.start(link, id, shard, from_key, failed_only) {
                     self.effects.refuse_request(link, id, Refusal::Retry);
                 }
             }
