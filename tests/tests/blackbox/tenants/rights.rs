@@ -105,7 +105,7 @@ async fn furnish(cluster: &TestCluster, shop: &User<'_>, risk: &User<'_>) -> Res
     let most = format!(r#"tell fragile 8 Add {{"amount":{}}}"#, i64::MAX);
     for args in [
         r#"trace send orders 7 Add {"amount":0} --wait 1m"#,
-        &format!("tell test.notebook 1 Memo {}", note(1)),
+        &format!("tell test.notebook 1 Memo {}", note(1).to_string().replace(' ', "")),
         "table put test.numbers row.csv --column value=amount",
         "move shard orders/1 --to n1/0/0",
         "move shard orders/1 --to n1/0/1",
