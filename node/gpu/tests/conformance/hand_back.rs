@@ -99,9 +99,11 @@ fn returned_messages_keep_their_order_and_contents() {
         let (set, left) = (rig.deploy("test.scribe", EIGHT, 2, 8), 100);
         // Within a worker, and in both directions between two.
         let streams = [(0, 1), (2, 4), (5, 3)].map(|(from, to)| set.tell(from, &Stream { to, left })).concat();
-        assert_eq!(return_and_repeat(&mut rig, set, &streams, true) as u64, 3 * (STREAM_SLOTS + 1));
-        for _ in 0..3 {
-            return_and_repeat(&mut rig, set, &streams, false);
+        for round in 1..=4 {
+            let returned = return_and_repeat(&mut rig, set, &streams, round == 1) as u64;
+            assert!(round > 1 || returned == 3 * (STREAM_SLOTS + 1), "{returned} slots were returned");
+            // Two streams of one actor would interleave.
+            rig.counts("the streams' end", |total| total.handled == round * 3 * left * (STREAM_SLOTS + 1));
         }
         let (digests, expected) = (rig.digests(set), digest((0..4).flat_map(|_| streamed(left))));
         assert_eq!([1, 4, 3].map(|key| digests[&key]), [expected; 3]);
