@@ -152,7 +152,6 @@ fn every_refusal_has_executed_nothing_and_names_the_missing_right() {
         let words = [
             ("MIGRATION", read(shop, "get migrations", "/0/id").await?),
             ("TRACE", read(shop, "trace list", "/traces/0/trace").await?),
-            ("FOLDER", read(shop, "checkpoint list", "/0/checkpoint").await?),
             ("STORE", store.path().display().to_string()),
             ("ADDRESS", cluster.local.process("c1")?.advertise.to_string()),
             // Who has no span to export posts nothing.
@@ -161,7 +160,12 @@ fn every_refusal_has_executed_nothing_and_names_the_missing_right() {
 
         let (mut faults, mut added) = (Vec::new(), [0, 0]);
         for (request, cells) in rows() {
-            let request = words.iter().fold(request.trim().to_owned(), |text, (word, value)| text.replace(word, value));
+            let mut request = request.trim().to_owned();
+            // Earlier rows take checkpoints, which make older ones expire.
+            if request.contains("FOLDER") {
+                request = request.replace("FOLDER", &read(shop, "checkpoint list", "/0/checkpoint").await?);
+            }
+            let request = words.iter().fold(request, |text, (word, value)| text.replace(word, value));
             let tried = Vec::from_iter(users.iter().zip(cells.split_whitespace()).filter(|(_, cell)| *cell != "-"));
             let requests = Vec::from_iter(tried.iter().map(|(user, _)| request.replace("WHO", &user.stem)));
             let attempts = tried.iter().zip(&requests).map(|((user, _), request)| attempt(user, &gateways, request));
