@@ -165,8 +165,10 @@ test("a failed actor is marked on the overview, in the sets and among the actors
 });
 
 test("a model is listed with its versions, and a rollback shows", async ({ page }) => {
-  const fixture = resolve("../tables/fixtures/stopped-wrapper.json");
-  for (const note of ["first", MARKUP]) site.run("table", "put", "scorer.model", fixture, "--note", note);
+  const put = (...flags: string[]) =>
+    site.run("table", "put", "scorer.model", resolve("../tables/fixtures/stopped-wrapper.json"), ...flags);
+  put("--note", "first");
+  put("--note", MARKUP, "--rounds", "all");
   await open(page, "viewer");
   await go(page, "Tables");
   const rows = card(page, "Model scorer.model").locator("tbody tr");
