@@ -1,2 +1,0 @@
-#include "kernel.cuh"
-#include "bench_seed.cuh"
