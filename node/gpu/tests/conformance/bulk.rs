@@ -110,8 +110,9 @@ fn unread_bulk_messages_go_back_whole() {
                 digests[0] = folded(folded(digests[0], &told), &told);
             }
             let ships = [(0, 1), (2, 4), (5, 3)].map(|(from, to)| set.tell(from, &Ship { to, left: 3, used })).concat();
-            assert_eq!(return_and_repeat(&mut rig, set, &ships, true) as u64, 3 * (sent(used) + 1));
-            return_and_repeat(&mut rig, set, &ships, false);
+            let round = 3 * (sent(used) + 1);
+            assert_eq!(return_and_repeat(&mut rig, set, &ships, 3 * round, true) as u64, round);
+            return_and_repeat(&mut rig, set, &ships, 3 * round, false);
             digests[1] = shipped(digests[1], [3, 2, 1, 3, 2, 1], used);
         }
         let found = rig.digests(set);

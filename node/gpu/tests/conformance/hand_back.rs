@@ -9,38 +9,43 @@ use super::rig::{Rig, Set};
 use super::{EIGHT, STREAM_SLOTS, digest, messages, note, rigs, streamed};
 use crate::emulated;
 
-/// Pushes, and waits until nothing is in flight.
-fn settle(rig: &mut Rig, slots: &[Envelope]) {
+/// Pushes, and waits until the slots are handled or skipped.
+fn deliver(rig: &mut Rig, slots: &[Envelope]) {
     rig.push(slots);
-    let (pushed, mut handled) = (rig.pushed, None);
-    // Workers publish their counters at different times, so the sum may balance by chance. A flush then shows progress.
-    while handled.replace(rig.device.total().handled) != handled {
-        rig.commit_routes();
-        rig.counts("rest", |total| total.ingress_done == pushed && total.in_flight() == 0);
-    }
+    rig.until("the acknowledgement", |rig| rig.acknowledged() == rig.pushed);
+}
+
+/// Waits for an exact count. A balance alone proves nothing: the counters of a device process may be older than the last push.
+fn settle(rig: &mut Rig, handled: u64) {
+    rig.counts("rest", |total| {
+        assert!(total.handled <= handled, "{total:?}");
+        total.handled == handled && total.in_flight() == 0
+    });
 }
 
 /// Gives one worker `slots`, and tells it to skip them when it has the first `ahead`. Pushes again what it has skipped, and says how
 /// many slots that was.
 pub(super) fn skip_and_repeat(rig: &mut Rig, slots: &[Envelope], ahead: usize) -> usize {
     let worker = rig.device.ingress_worker(&slots[0]);
-    let base = rig.device.ingress_done(worker);
+    let (base, handled) = (rig.device.ingress_done(worker), rig.device.total().handled);
     rig.push(&slots[..ahead]);
     rig.submit(Control::SkipIngress { worker, until: base + slots.len() as u64 });
     rig.commit_routes();
-    settle(rig, &slots[ahead..]);
+    deliver(rig, &slots[ahead..]);
     let position = |slot: &Envelope| match slot.as_verdict() {
         Some((Verdict::Busy, body)) if body.worker == worker.0 => (body.position - base) as usize,
         _ => panic!("{slot:?} is not the verdict of a skip"),
     };
     let skipped = &slots[rig.egress().iter().map(position).min().unwrap_or(slots.len())..];
-    settle(rig, skipped);
+    deliver(rig, skipped);
+    settle(rig, handled + slots.len() as u64);
     skipped.len()
 }
 
 /// Takes the messages that `start` causes out of the device as an agent does, and gives them back in the order that it would. With
-/// `is_early`, none is handled before. Says how many slots were returned.
-pub(super) fn return_and_repeat(rig: &mut Rig, set: Set, start: &[Envelope], is_early: bool) -> usize {
+/// `is_early`, none is handled before. `slots` are handled in all. Says how many were returned.
+pub(super) fn return_and_repeat(rig: &mut Rig, set: Set, start: &[Envelope], slots: u64, is_early: bool) -> usize {
+    let handled = rig.device.total().handled + slots;
     let shards = (0..set.shards).map(|index| set.keys.key_in(set.shards, set.shard(index).index).expect("a key"));
     let homes: Vec<_> = shards.map(|key| rig.device.ingress_worker(&set.tell(key, &Wake {})[0])).collect();
     let route = |rig: &mut Rig, is_home: bool| {
@@ -54,14 +59,12 @@ pub(super) fn return_and_repeat(rig: &mut Rig, set: Set, start: &[Envelope], is_
         rig.submit(Control::ReturnRings { is_on: true });
         rig.commit_routes();
     }
-    rig.push(start);
-    rig.until("the first messages", |rig| rig.acknowledged() == rig.pushed);
+    deliver(rig, start);
     rig.submit(Control::ReturnRings { is_on: true });
     route(rig, false);
     let (mut slots, sent): (Vec<_>, Vec<_>) = rig.published().into_iter().partition(|it| it.hlc & STAMP_RETURNED != 0);
     let returned = slots.len();
     rig.submit(Control::ReturnRings { is_on: false });
-    settle(rig, &[]);
     let later = rig.egress();
     assert!(later.iter().all(|slot| slot.hlc & STAMP_RETURNED == 0), "the flush promises all that is returned");
     route(rig, true);
@@ -69,8 +72,9 @@ pub(super) fn return_and_repeat(rig: &mut Rig, set: Set, start: &[Envelope], is_
     slots.extend(sent.into_iter().chain(later));
     // What an actor has told itself sends more, which must not overtake the rest.
     let (own, others): (Vec<_>, Vec<_>) = messages(&slots).partition(|it| it[0].from() == it[0].to());
-    settle(rig, &others.concat());
-    settle(rig, &own.concat());
+    deliver(rig, &others.concat());
+    deliver(rig, &own.concat());
+    settle(rig, handled);
     returned
 }
 
@@ -100,10 +104,8 @@ fn returned_messages_keep_their_order_and_contents() {
         // Within a worker, and in both directions between two.
         let streams = [(0, 1), (2, 4), (5, 3)].map(|(from, to)| set.tell(from, &Stream { to, left })).concat();
         for round in 1..=4 {
-            let returned = return_and_repeat(&mut rig, set, &streams, round == 1) as u64;
+            let returned = return_and_repeat(&mut rig, set, &streams, 3 * left * (STREAM_SLOTS + 1), round == 1) as u64;
             assert!(round > 1 || returned == 3 * (STREAM_SLOTS + 1), "{returned} slots were returned");
-            // Two streams of one actor would interleave.
-            rig.counts("the streams' end", |total| total.handled == round * 3 * left * (STREAM_SLOTS + 1));
         }
         let (digests, expected) = (rig.digests(set), digest((0..4).flat_map(|_| streamed(left))));
         assert_eq!([1, 4, 3].map(|key| digests[&key]), [expected; 3]);
@@ -122,7 +124,7 @@ fn timers_are_not_returned_and_fire_once() {
                 rig.commit_routes();
             }
         }
-        settle(&mut rig, &[]);
+        settle(&mut rig, 2 * 10 * count as u64);
         assert!(rig.egress().iter().all(|slot| slot.kind != Mark::KIND));
         assert_eq!(rig.digests(set)[&1], digest([99].repeat(10 * count)));
     }
