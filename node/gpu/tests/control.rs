@@ -257,6 +257,38 @@ fn the_time_of_a_capture_is_no_part_of_the_delay_of_a_later_timer() {
 }
 
 #[test]
+fn orders_behind_a_slow_batch_hold_its_set_back_for_at_most_as_long() {
+    const SECOND_NS: u64 = 1_000_000_000;
+    // Orders at these tenths of a second after a batch of 4 s, and the tenth at which the next batch starts.
+    let cases: [(&[u64], u64); 4] = [(&[], 0), (&[0], 10), (&[0, 9], 19), (&[0, 9, 18, 27, 36], 40)];
+    for (orders, resumed) in cases {
+        let clock = Arc::new(TickingClock::default());
+        let mut device = CpuDevice::stepped(&tiny(1), &types(), clock.clone()).expect("a device");
+        make_set(&mut device, counters(DENSE));
+        device.submit(Control::RouteCommit { version: 1 }).expect("room");
+        device.submit(Control::Lease { deadline_ns: u64::MAX }).expect("room");
+        assert!(device.settle(10));
+        device.push_ingress(&[add(1)]);
+        clock.step_ns.store(4 * SECOND_NS, Ordering::Relaxed);
+        device.step(WorkerIndex(0));
+        clock.step_ns.store(0, Ordering::Relaxed);
+        clock.ns.store(4 * SECOND_NS, Ordering::Relaxed);
+        device.push_ingress(&[add(1)]);
+        for tenth in 0..=resumed {
+            clock.ns.store(4 * SECOND_NS + tenth * SECOND_NS / 10, Ordering::Relaxed);
+            let version = tenth + 2;
+            if orders.contains(&tenth) {
+                device.submit(Control::RouteCommit { version }).expect("room");
+            }
+            (0..3).for_each(|_| _ = device.step(WorkerIndex(0)));
+            let statuses: Vec<_> = std::iter::from_fn(|| device.poll_status()).collect();
+            assert!(!orders.contains(&tenth) || statuses.contains(&Status::RouteFlushed { version }));
+            assert_eq!(device.total().handled, if tenth < resumed { 1 } else { 2 }, "{orders:?} at {tenth}");
+        }
+    }
+}
+
+#[test]
 fn what_a_batch_did_is_seen_by_nobody_if_the_lease_ended_meanwhile() {
     let clock = Arc::new(TickingClock::default());
     let mut device = CpuDevice::stepped(&tiny(1), &types(), clock.clone()).expect("a device");

@@ -60,6 +60,7 @@ mod execute;
 mod expiry;
 mod fold;
 mod hand_back;
+mod lull;
 mod operation;
 mod quota;
 mod round;
@@ -85,6 +86,7 @@ use self::expiry::Expiry;
 use self::fold::Folds;
 pub(crate) use self::fold::combiners_of;
 use self::hand_back::{HandBack, HandBackOrders};
+use self::lull::Lull;
 use self::quota::Account;
 pub(crate) use self::quota::{Charge, Quota};
 pub(crate) use self::runs::{Intake, Packer, run_marker};
@@ -227,6 +229,7 @@ pub(crate) struct Worker {
     routes: RouteState,
     budget: Budget,
     hand_back: HandBack,
+    lull: Option<Lull>,
 }
 
 /// Which route tables this worker knows to be flushed.
@@ -464,6 +467,7 @@ impl Worker {
             crowded_ns: 0,
             budget: Budget::new(config.spill_slots, config.timers_max),
             hand_back: HandBack::default(),
+            lull: None,
             routes: RouteState { adopted: 0, received: vec![0; config.workers as usize], flushed: 0 },
         }
     }

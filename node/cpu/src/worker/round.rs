@@ -8,7 +8,7 @@ use ringfleet_abi::status::BATCH_BUCKETS;
 use ringfleet_abi::{Hlc, SetId};
 use ringfleet_device::profile::Phase;
 
-use super::{NS_PER_MS, Round, Worker, phase};
+use super::{Lull, NS_PER_MS, Round, Worker, phase};
 use crate::parker::publish_fence;
 
 /// The most that one round adds to the time for which a spill stood still: a worker that did not run for a second has
@@ -75,6 +75,7 @@ impl Worker {
         let moved = self.core.out.drain();
         self.draw_budget();
         let skipped = self.follow_hand_back_orders();
+        self.lull = self.lull.and_then(|lull| lull.continued(controls || skipped, now_ns));
         let fired = self.core.fire_timers(self.timer_quota());
         let searched = self.core.expire();
         self.note_stall(moved, since_last_ns);
@@ -167,6 +168,10 @@ impl Worker {
             let input = &mut self.inputs[at];
             let most = quota.min(self.batch.saturating_sub(taken));
             let count = if most == 0 || self.core.out.is_late { 0 } else { input.poll().min(most) };
+            let count = match &self.lull {
+                Some(lull) if !self.is_handing_back(is_ingress) => lull.admitted(&self.inputs[at], count),
+                _ => count,
+            };
             if count == 0 {
                 continue;
             }
@@ -236,6 +241,7 @@ impl Worker {
             counters.batches += 1;
             counters.batch_sizes[(taken.ilog2() as usize).min(BATCH_BUCKETS - 1)] += 1;
             counters.busy_ns += now_ns.saturating_sub(started_ns);
+            self.lull = Lull::after_batch(self.core.credited.0, started_ns, now_ns).or(self.lull);
         }
         let lease_ns = self.page.lease_ns.load(Ordering::Acquire);
         if is_over(self.lease_clock_ns(now_ns), lease_ns) {
@@ -322,8 +328,8 @@ impl Worker {
 
     fn resting(&self) -> Round {
         let out = &self.core.out;
-        if out.lanes.iter().any(|lane| lane.is_spilling()) || self.quota(From::Clients) == 0 || out.recorder.is_behind()
-        {
+        let is_spilling = out.lanes.iter().any(|lane| lane.is_spilling());
+        if is_spilling || self.quota(From::Clients) == 0 || out.recorder.is_behind() || self.lull.is_some() {
             return Round::Blocked;
         }
         let timer_ns = self
@@ -346,7 +352,7 @@ impl Worker {
         {
             return true;
         }
-        if !self.running || self.is_standing() || self.quota(From::Actors) == 0 {
+        if !self.running || self.is_standing() || self.lull.is_some() || self.quota(From::Actors) == 0 {
             return false;
         }
         self.intake.fill();

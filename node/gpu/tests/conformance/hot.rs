@@ -188,7 +188,8 @@ pub fn deploy(rig: &mut Rig, name: &str, restart: RestartMode) -> Set {
 pub fn finish(rig: &mut Rig, slots: &[Envelope]) -> Vec<Envelope> {
     rig.push(slots);
     let pushed = rig.pushed;
-    rig.counts("the last message", |total| total.ingress_done == pushed && total.in_flight() == 0);
+    // Not `ingress_done`, which a device process reports ahead of the other counters.
+    rig.counts("the last message", |total| total.ingress_in + total.refused == pushed && total.in_flight() == 0);
     rig.egress()
 }
 

@@ -54,13 +54,24 @@ async fn times_stirred(session: &Session) -> Result<u32> {
 
 #[test]
 fn a_final_checkpoint_does_not_wait_behind_the_backlog_of_another_set() {
+    stop_behind(&ENDLESS);
+}
+
+/// One of these handlers takes seconds in a debug build.
+#[test]
+#[ignore = "full tier: durability"]
+fn full_durability_a_final_checkpoint_waits_for_few_slow_handlers() {
+    stop_behind(&Stir { steps: 8_000, ttl: 1_000 });
+}
+
+fn stop_behind(backlog: &Stir) {
     run(async |env| {
         let mut cluster = TestCluster::start(&env, BINARY, steady(1)).await?;
         apply(&cluster, &counters())?;
         apply_swarm(&cluster, Durability::Volatile)?;
         ensure!(add_to_counters(&cluster).await? == 20);
         let session = cluster.session().await?;
-        stir(&cluster, &session, &ENDLESS, 2_000).await?;
+        stir(&cluster, &session, backlog, 2_000).await?;
         stop_nodes(&mut cluster).await?;
         start_nodes(&mut cluster).await?;
         ensure!(add_to_counters(&cluster).await? == 40, "C5: an orderly stop lost state\n{}", cluster.last_logs());
