@@ -91,6 +91,8 @@ struct Topic {
     /// Where the view or the losses change. The first is at or before `base`.
     positions: VecDeque<Position>,
     publishers: Vec<SetId>,
+    /// Where a subscription that is new here starts at the earliest. What precedes may be a deleted tenant's (C11).
+    floor: u64,
     subscribers: BTreeMap<(SessionId, u64), Subscriber>,
     /// While it causes backpressure: what its slowest subscriber has consumed, and since when.
     blocked: Option<(u64, u64)>,
@@ -227,8 +229,12 @@ impl Topics {
         }
         self.is_idle = view.shards.iter().all(|shard| shard.incarnation != incarnation);
         (self.view, self.is_dirty) = (view.index, true);
-        for topic in self.topics.values_mut() {
+        for (&(tenant, _), topic) in &mut self.topics {
+            let before = topic.publishers.len();
             topic.publishers.retain(|set| view.sets.iter().any(|known| known.set == set.0));
+            if tenant != 0 && topic.publishers.len() < before {
+                topic.floor = topic.end;
+            }
         }
     }
 
@@ -246,6 +252,7 @@ impl Topics {
         skip: bool,
         from: Option<(u64, u64)>,
     ) -> bool {
+        let is_resumed = self.tags.get(&key) == Some(&tag);
         self.cancel(key);
         if self.tags.len() >= SUBSCRIPTIONS_MAX {
             return false;
@@ -253,7 +260,7 @@ impl Topics {
         self.tags.insert(key, tag);
         let topic = self.topic(tag);
         let (from, consumed) = from.unwrap_or((topic.end, topic.end));
-        let sent = topic.seek(from);
+        let sent = topic.seek(if is_resumed { from } else { from.max(topic.floor) });
         let consumed = consumed.min(sent.message);
         topic
             .subscribers

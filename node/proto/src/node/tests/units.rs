@@ -4,6 +4,7 @@ mod flow;
 mod key_texts;
 mod producers;
 mod runs;
+mod topics;
 
 use ringfleet_abi::limits::HOLD_MS_MAX;
 use ringfleet_abi::limits::{HLC_AHEAD_MS_MAX, LEASE_GRACE_MS};
