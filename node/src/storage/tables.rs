@@ -40,7 +40,7 @@ pub(super) async fn copy(
 /// Makes a checkpoint whole in its store. A version that is lost does not fail it: the state in memory would be lost too.
 pub(super) async fn bring(common: &Common, store: &Store, tables: &[StoredTable]) -> Result<(), StoreError> {
     for StoredTable { name, version } in tables.iter().filter(|table| table.version.store != store.id()) {
-        let from = common.opened(&version.store).map(|from| from.without_retries());
+        let from = common.opened(&version.store).map(|from| from.as_source());
         match copy(common, version, from.as_ref(), store).await {
             Err(error @ StoreError::Unavailable { action: "write" | "list" | "encrypt", .. }) => return Err(error),
             Err(error) => tracing::error!(table = name, %error, "the checkpoint's store lacks a table; put it again"),

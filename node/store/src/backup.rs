@@ -13,11 +13,10 @@ use ringfleet_proto::control::audit::{AuditLog, AuditPage, Link, hex};
 use ringfleet_proto::control::backup::{Backup, Policy, folder_tag};
 
 use crate::frame::{self, Header};
+use crate::store::DELETE_BATCH;
 use crate::{Store, StoreError};
 
 pub(crate) const SECURITY: &str = "security";
-/// Objects deleted by one request.
-const DELETE_BATCH: usize = 1_000;
 /// How often a search starts over because a running cluster has replaced the backup that it had listed.
 const SEARCHES_MAX: usize = 3;
 

@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef, StreamRef};
 
 use crate::listing::StreamHead;
+use crate::store::DELETE_BATCH;
 use crate::{Store, StoreError, keys};
 
-/// Objects deleted by one request.
-const DELETE_BATCH: usize = 1_000;
 /// Manifests that a collection works around when it cannot delete them. With more, the store refuses deletions as such.
 const UNDELETABLE_MAX: usize = 16;
 

@@ -20,6 +20,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a failing request is repeated, unless [`Store::with_retries`] says otherwise.
 const RETRY_FOR: Duration = Duration::from_secs(10);
 
+/// Objects deleted by one request.
+pub(crate) const DELETE_BATCH: usize = 1_000;
+
 /// An open store. Clones share the connection.
 #[derive(Clone, Debug)]
 pub struct Store {

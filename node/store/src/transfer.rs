@@ -1,5 +1,7 @@
 //! Copies tables and provenance into the store that a cluster moves to. Each copy skips what is there, so it may be repeated.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::stream::iter;
 use futures_util::{Stream, StreamExt};
@@ -11,11 +13,19 @@ use crate::{ProvenanceHome, Store, StoreError, TableDigest, keys};
 
 /// Objects of provenance that are copied at once.
 const COPIES_MAX: usize = 16;
+/// How long a store that is being left may fail before it counts as lost. Its outage may be the reason for the move.
+const LOST_AFTER: Duration = Duration::from_secs(5);
 
 impl Store {
+    /// A clone for reading a store that the cluster leaves. It outlasts a few failed requests, but no outage.
+    #[must_use]
+    pub fn as_source(&self) -> Self {
+        self.with_retries(LOST_AFTER, |_, _| ())
+    }
+
     /// Whether the store answers, and is still there.
     pub async fn is_present(&self) -> bool {
-        self.without_retries().get(keys::IDENTITY, None).await.is_ok()
+        self.as_source().get(keys::IDENTITY, None).await.is_ok()
     }
 
     /// Whether every object of a version is here.

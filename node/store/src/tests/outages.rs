@@ -139,6 +139,16 @@ async fn fill(store: &Store, stream: &StreamRef, segments: u64) -> JournalWriter
 }
 
 #[test]
+fn a_store_is_lost_only_if_it_keeps_failing() {
+    run(async |_, store, remote| {
+        remote.follow(|_, _, attempt| (attempt <= 3).then_some(Fault::Refused));
+        assert!(store.is_present().await);
+        remote.follow(|_, _, _| Some(Fault::Refused));
+        assert!(!store.is_present().await);
+    });
+}
+
+#[test]
 fn sixteen_packs_are_uploaded_at_once_and_fewer_on_a_slow_link() {
     run(async |_, store, remote| {
         let (mut group, part) = small_packs();

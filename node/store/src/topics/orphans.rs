@@ -7,10 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{VERSION, folder_key, page_key, segment_key};
 use crate::frame::{self, Header};
+use crate::store::DELETE_BATCH;
 use crate::{Store, StoreError};
-
-/// Objects deleted by one request.
-const DELETE_BATCH: usize = 1_000;
 
 #[derive(Serialize, Deserialize)]
 struct Start {

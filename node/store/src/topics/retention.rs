@@ -4,12 +4,11 @@ use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef};
 use ringfleet_proto::control::topics::{Entry, Folder, PAGE_ENTRIES, SegmentId, StoredTopic};
 
 use super::{TOPICS, folder_key, page_key, segment_key};
+use crate::store::DELETE_BATCH;
 use crate::{Store, StoreError};
 
 /// Pages that one checkpoint reads of a topic. If more have expired, the next checkpoint goes on.
 const TRIMMED_PAGES_MAX: usize = 32;
-/// Objects deleted by one request.
-const DELETE_BATCH: usize = 1_000;
 
 /// The ranges of keys that a group needs no more, given its oldest retained checkpoint.
 struct Garbage {

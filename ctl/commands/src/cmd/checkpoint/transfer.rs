@@ -44,7 +44,11 @@ pub(super) async fn finish(cluster: &Cluster, to: &Location, origins: &[StoreRep
         let (name, contents) = (stores::name(info), stores::contents(info).join("; "));
         match &info.failure {
             Some(failure) if failure.is_lost => {
-                out::say(format_args!("warning: {name} cannot be read ({}); it had {contents}", failure.reason));
+                let advice = "the nodes copy that if it comes back, so keep it until `ringfleet store list` says nothing needs it";
+                out::say(format_args!(
+                    "warning: {name} cannot be read ({}); it had {contents}; {advice}",
+                    failure.reason
+                ));
             }
             Some(failure) => {
                 let cause = format!("{}; keep {name}, which has {contents}, and run this again", failure.reason);
