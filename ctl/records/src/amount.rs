@@ -4,9 +4,7 @@ use crate::number::{self, Ambiguous, Punctuation};
 
 const MINUSES: [char; 4] = ['-', '\u{2212}', '\u{2013}', '\u{2014}'];
 const CURRENCY_SIGNS: &str = "$€£¥₹₩₽₺₪₫₴₦₱฿￥";
-const CURRENCY_WORDS: [&str; 6] = ["kr", "kr.", "Fr.", "zł", "Kč", "Ft"];
-/// These look like codes of currencies, but scale the amount.
-const SCALES: [&str; 8] = ["TSD", "MIO", "MIL", "MLN", "MRD", "BIL", "BLN", "BIO"];
+const CURRENCY_WORDS: [&str; 7] = ["kr", "kr.", "Fr.", "zł", "Kč", "Ft", "RMB"];
 /// A decimal that has so many digits comes from a binary float, and nobody has rounded it.
 const FLOAT_DIGITS: usize = 15;
 
@@ -39,7 +37,7 @@ fn is_currency(text: &str) -> bool {
     let is_code = |text: &str| text.bytes().all(|byte| byte.is_ascii_uppercase());
     match text.strip_suffix(|c| CURRENCY_SIGNS.contains(c)) {
         Some(country) => country.len() <= 3 && is_code(country),
-        None => text.len() == 3 && is_code(text) && !SCALES.contains(&text) || CURRENCY_WORDS.contains(&text),
+        None => iso_currency::Currency::from_code(text).is_some() || CURRENCY_WORDS.contains(&text),
     }
 }
 
@@ -152,8 +150,7 @@ mod tests {
             assert_eq!(cents(text).map(|it| (it.units, it.currency)), Some((units, currency.to_owned())), "{text}");
         }
         assert_eq!(cents("$5.00 Cr").and_then(|it| it.is_credit), Some(true));
-        let refused =
-            "1,250 1.250 0.005 0.3333333333333333 1.23457E+11 (-5) (5 --5 5% 1.2K 5MIO 12.- 1-2 $5€ 1,25,000.00 x";
+        let refused = "1,250 1.250 0.005 0.3333333333333333 1.23457E+11 (-5) (5 --5 5% 1.2K 5MIO INV-1234 7PCS 12.- 1-2 $5€ 1,25,000.00 x";
         assert_eq!(refused.split(' ').find(|text| cents(text).is_some()), None);
     }
 }
