@@ -39,7 +39,7 @@ impl Event {
         let schema = schema.ok_or_else(|| {
             failure(format!(
                 "its schema is not stored, and the live nodes have no single one for message {kind:#06x} of {} bytes; \
-                 run a node of the build that published it, or pass it with `ringfleet subscribe {} --name connector.{} --count 1`",
+                 run a node of the build that published it, or stop this sink and skip the message with `ringfleet subscribe {} --name connector.{} --count 1`",
                 message.len(),
                 topic.spec.name,
                 context.name,

@@ -101,7 +101,13 @@ impl Clients {
         let Some(group) = released_group.filter(|_| own.is_none()) else { return Ok(own.unwrap_or(0)) };
         let consumer = self.settings.consumer_in(group)?;
         match self.committed(&consumer) {
-            Err(error) if error.rdkafka_error_code() == Some(RDKafkaErrorCode::GroupAuthorizationFailed) => Ok(0),
+            Err(error) if error.rdkafka_error_code() == Some(RDKafkaErrorCode::GroupAuthorizationFailed) => {
+                tracing::warn!(
+                    group,
+                    "cannot read the group that earlier releases used; if this sink ran there, its last batch may repeat"
+                );
+                Ok(0)
+            }
             read => read.map(Option::unwrap_or_default).map_err(|error| consumer.failure(ATTEMPT, error)),
         }
     }
