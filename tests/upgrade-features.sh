@@ -74,6 +74,7 @@ replace n1 KILL "$old"
 check "one node rolled back under rules 4"
 stop c3 TERM
 start c3 "$old"
+timeout 60 tail --pid="${pids[c3]}" -f /dev/null || { echo "the old coordinator runs on a log of rules 4" && false; }
 if wait "${pids[c3]}"; then echo "the old coordinator has opened a log of rules 4" && false; fi
 start c3 "$new"
 ready c3

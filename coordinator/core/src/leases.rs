@@ -128,13 +128,13 @@ impl LeaseTable {
         Duration::from_nanos(skipped_ns)
     }
 
-    /// Who has not renewed for a lease and its margin. From now on they get no grant; their loss must be proposed until
-    /// the state has it.
-    pub fn doom(&mut self, now_ns: u64) -> Vec<u64> {
+    #[cfg(test)]
+    pub(crate) fn doom(&mut self, now_ns: u64) -> Vec<u64> {
         self.doom_sparing(now_ns, |_| false)
     }
 
-    /// As [`Self::doom`], but an incarnation that is only short of CPU time gets 30 s more. Its own lease ends as before,
+    /// Who has not renewed for a lease and its margin. From now on they get no grant; their loss must be proposed until the state
+    /// has it. An incarnation that is only short of CPU time gets 30 s more. Its own lease ends as before,
     /// and a later loss never breaks C2. `is_starved` is asked only about those that are overdue.
     pub fn doom_sparing(&mut self, now_ns: u64, is_starved: impl Fn(u64) -> bool) -> Vec<u64> {
         let patience = self.patience_ns;

@@ -23,10 +23,8 @@ use ringfleet_control::{
 
 impl ClusterState {
     /// Whether rules 4 are in effect, and every live node implements their features.
-    ///
-    /// # Errors
-    /// `upgrade_required`, which names `feature` and what it waits for.
-    pub fn check_upgraded(&self, feature: &str) -> Result<(), Refusal> {
+    #[cfg(test)]
+    pub(crate) fn check_upgraded(&self, feature: &str) -> Result<(), Refusal> {
         self.placement.members().check_upgraded(feature, self.rules)
     }
 

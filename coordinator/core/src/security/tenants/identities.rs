@@ -63,7 +63,7 @@ impl Tenants {
         let identity = self.identity_mut(name);
         // The clock of another leader may be behind.
         (identity.id, identity.deleted_ms) = (0, identity.deleted_ms.max(cx.request_ms));
-        identity.deletions += 1;
+        identity.deletions = identity.deletions.saturating_add(1);
         self.announce_deleted(credentials, cx.index);
     }
 
