@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import inspect
 import math
 import os
 import re
@@ -9,6 +10,7 @@ import signal
 import subprocess
 import sys
 import threading
+import typing
 from collections.abc import Callable
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
@@ -36,6 +38,18 @@ def note(number: int, **changes: object) -> dict[str, Any]:
 def test_the_wheel_is_installed_with_its_types() -> None:
     assert "site-packages" in ringfleet.__file__
     assert all(files("ringfleet").joinpath(name).is_file() for name in ("py.typed", "_native.pyi"))
+
+
+def test_the_annotations_of_the_public_interface_can_be_evaluated() -> None:
+    """Frameworks do that. Only a result of an optional package needs that package's name."""
+    optional = {"pandas": pd, "polars": pl, "pyarrow": pa}
+    public = [getattr(module, name) for module in (ringfleet, ringfleet.aio) for name in module.__all__]
+    classes = [it for it in public if inspect.isclass(it)]
+    methods = [method for it in classes for method in vars(it).values()]
+    functions = list(filter(inspect.isfunction, public + methods))
+    assert ringfleet.aio.Connection.put_table in functions
+    for it in classes + functions:
+        typing.get_type_hints(it, localns=optional if it.__qualname__.startswith("Table.to_") else None)
 
 
 def test_tells_and_broadcasts_are_handled_before_a_later_ask(cluster: Connection, new_set: NewSet) -> None:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from os import PathLike
-from typing import TYPE_CHECKING, final
+from typing import final
 
 from . import _native
 from ._convert import arrow_stream, column_names
-from ._models import ModelOptions, import_options
+from ._models import ModelOptions, Unpack, import_options
 from ._tables import (
     Activation,
     TableInfo,
@@ -35,9 +35,6 @@ from ._types import (
     take_event,
 )
 from ._unclosed import flush_when_dropped
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 
 def connect(

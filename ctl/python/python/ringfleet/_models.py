@@ -4,13 +4,28 @@ from __future__ import annotations
 
 import json
 import math
+import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from ._convert import is_a
 from ._errors import InvalidError
 from ._inputs import Inputs, is_sparse
+
+__all__ = ["ModelOptions", "Unpack", "content", "import_options"]
+
+if sys.version_info >= (3, 11):
+    from typing import Unpack
+elif TYPE_CHECKING:
+    from typing_extensions import Unpack
+else:
+
+    class Unpack:
+        """Lets `typing.get_type_hints` evaluate the annotation. The package does not depend on `typing_extensions`."""
+
+        def __class_getitem__(cls, options: type) -> object:
+            return Any
 
 
 class ModelOptions(TypedDict, total=False):

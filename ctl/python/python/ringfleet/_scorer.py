@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, final
+from typing import Any, Literal, final
 
+from ._blocking import Connection
 from ._errors import RefusedError
 from ._inputs import Inputs
 from ._models import ModelOptions, content, import_options
 from ._tables import as_file, default_note, table_version
-
-if TYPE_CHECKING:
-    from ._blocking import Connection
 
 _MODEL = "scorer.model"
 # Each row of a batch has an actor, so this bounds the memory of the set.

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from os import PathLike
-from typing import TYPE_CHECKING, TypeVar, final
+from typing import TypeVar, final
 
 from . import _native
 from ._convert import arrow_stream, column_names
-from ._models import ModelOptions, import_options
+from ._models import ModelOptions, Unpack, import_options
 from ._tables import (
     Activation,
     TableInfo,
@@ -40,9 +40,6 @@ from ._types import (
     take_event,
 )
 from ._unclosed import flush_when_dropped
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 __all__ = ["Connection", "Subscription", "TopicReader", "connect"]
 
