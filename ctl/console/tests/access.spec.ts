@@ -64,7 +64,7 @@ test("a token for one set uses that set, is refused elsewhere once, and is signe
   // Long enough for two more tries.
   const before = polls.count;
   await expect.poll(() => polls.count).toBeGreaterThan(before + 1);
-  expect(refused).toEqual(["/v1/topics/test.notebook", "/v1/sets/counters/actors/1"]);
+  expect(refused).toEqual(["/v1/topics/test.notebook", "/v1/sets/counters/actors/-"]);
   await expect.poll(() => site.run("audit", "list", "--refusals")).toContain("token/limited");
 
   site.write("tokens.yaml", JSON.stringify({ tokens: TOKENS.slice(0, 1) }));

@@ -72,6 +72,17 @@ test("an edited rule raises alerts of its version, with their evidence", async (
   await expect(count).toHaveValue("1");
 });
 
+test("alerts and their evidence name the accounts as the file does", async ({ page }) => {
+  const [payer, payee] = ["DE89370400440532013000", "4111111111111111"];
+  const rows = Array.from({ length: 40 }, (_, at) => `${Date.UTC(2026, 0, 5, 14, at)},transfer,${payer},${payee},123456789\n`);
+  site.write("ledger.csv", `time_ms,kind,payer,payee,cents\n${rows.join("")}`);
+  await serve(page, "txmon", "--span", "1s", "--input", "ledger.csv");
+  const row = card(page, "Alerts").getByRole("row").filter({ hasText: payer }).first();
+  await row.getByRole("button").press("Enter");
+  await expect(page.getByRole("table", { name: "transactions" })).toContainText(payee);
+  await look(page, "txmon-named");
+});
+
 test("the wave travels, and only the race gets a wrong result", async ({ page }) => {
   await serve(page, "wavesim");
   const lit = (): Promise<number> =>
