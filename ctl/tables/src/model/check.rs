@@ -22,6 +22,8 @@ struct Row {
     /// What the handler would pass for each of the model's features, before it is rounded.
     values: Vec<f64>,
     predictions: Vec<f64>,
+    /// The first feature with an unknown category, which counts as missing, and that category.
+    unknown: Option<(usize, String)>,
 }
 
 struct Sample<'a> {
@@ -126,6 +128,10 @@ impl Sample<'_> {
             return Some(format!("all rows agree with the option {option}"));
         }
         let Built { trained, cuts, inputs, .. } = self.built;
+        if let Some((at, category)) = &wrong[0].row.unknown {
+            let name = trained.label(*at);
+            return Some(format!("`{name}` is `{category}`, which is no known category, and counts as missing"));
+        }
         let values = &wrong[0].row.values;
         let is_misled = |at: &usize| inputs[*at].passed == Passed::Plain && cuts[*at].misleads(values[*at]);
         if let Some(at) = (0..values.len()).filter(|_| trained.compares_f64).find(is_misled) {
@@ -189,7 +195,7 @@ fn of_file(built: &Built, path: &Path, check: &ModelCheck) -> Result<Vec<Row>> {
         if rows.len() * columns.len() > VALUES_MAX {
             refuse!("it has more than {} rows; check a sample of them", rows.len() - 1);
         }
-        let mut row = Row { place: reader.place(), values: Vec::new(), predictions: Vec::new() };
+        let mut row = Row { place: reader.place(), values: Vec::new(), predictions: Vec::new(), unknown: None };
         for (at, translation) in translations.iter().enumerate() {
             let text = reader.text(at).map_err(of_records)?;
             // The reader takes neither infinity nor a boolean for a number.
@@ -197,6 +203,9 @@ fn of_file(built: &Built, path: &Path, check: &ModelCheck) -> Result<Vec<Row>> {
             let word = number(&text).filter(|_| is_word);
             let numeric = || reader.number(at).or_else(|error| word.map(Some).ok_or_else(|| of_records(error)));
             row.values.push(if reader.is_null(at) { f64::NAN } else { translation.apply(&text, numeric)? });
+            if row.unknown.is_none() && translation.codes.is_some() && row.values[at].is_nan() && !reader.is_null(at) {
+                row.unknown = Some((at, excerpt(&text)));
+            }
         }
         for at in count..columns.len() {
             let Some(value) = reader.number(at).map_err(of_records)? else {
@@ -232,7 +241,7 @@ fn of_json(built: &Built, text: &str, is_encoded: bool) -> Result<Vec<Row>> {
         }
         let predictions = predictions.iter().map(|it| json::double(it).filter(|it| it.is_finite())).collect();
         let Some(predictions) = predictions else { refuse!("{place} has no finite prediction") };
-        rows.push(Row { place, values, predictions });
+        rows.push(Row { place, values, predictions, unknown: None });
     }
     Ok(rows)
 }

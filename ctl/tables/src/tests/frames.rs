@@ -321,3 +321,11 @@ fn a_dense_network_has_an_output_for_each_row_of_its_last_layer() {
     assert_eq!(softmax.scores(&[3.0, -2.0]), [0.5, 0.5]);
     assert_refused(import(ModelOptions::default().activation(crate::Activation::Softmax)), "only follow the last");
 }
+
+#[test]
+fn a_check_that_fails_on_an_unknown_category_names_it() {
+    let rows = tempfile::NamedTempFile::with_suffix(".csv").unwrap();
+    std::fs::write(&rows, "unit price,plan,month,zip,size,prediction\n5.75,por,4,,small,99\n").unwrap();
+    let options = ModelOptions { check: Some(ModelCheck::file(rows.path())), ..ModelOptions::default() };
+    assert_refused(import_model(&file("mixed.ubj"), 5, &options), "`plan` is `por`, which is no known category");
+}
