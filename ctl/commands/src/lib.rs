@@ -25,6 +25,7 @@ pub mod http;
 pub mod local_nodes;
 pub mod message;
 pub mod metrics;
+pub mod model_args;
 pub mod node_store;
 pub mod out;
 pub mod overwrite;

@@ -45,7 +45,7 @@ impl Name {
         match self {
             Self::Flights => Vec::new(),
             Self::Graph => flags_of::<GraphArgs>(),
-            Self::Txmon => flags_of::<TxmonArgs>(),
+            Self::Txmon => flags_of::<TxmonArgs>().into_iter().map(for_txmon_model).collect(),
             Self::Nexmark => Vec::new(),
             Self::Wavesim => flags_of::<WavesimArgs>(),
             Self::Audio => flags_of::<AudioArgs>(),
@@ -68,6 +68,14 @@ impl Name {
 
 fn flags_of<T: Args>() -> Vec<Arg> {
     T::augment_args(Command::new("demo")).get_arguments().map(|flag| flag.clone().display_order(None)).collect()
+}
+
+/// Adapts the flags that txmon shares with `table put`, which are those with a heading.
+fn for_txmon_model(flag: Arg) -> Arg {
+    match flag.get_help_heading().and(flag.get_help()).map(|help| format!("txmon: {help}")) {
+        Some(help) => flag.help(help).help_heading("Models").requires("model"),
+        None => flag,
+    }
 }
 
 /// The flags that only some applications take. They are read once the application is known, because applications share names.

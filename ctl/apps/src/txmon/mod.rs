@@ -25,6 +25,7 @@ use ringfleet_actors::txmon::case::{AlertAsked, places};
 use ringfleet_actors::txmon::model::Model;
 use ringfleet_actors::txmon::v2::account::Account;
 use ringfleet_actors::txmon::v2::case::{ALERTS, Case, RuleAlert};
+use ringfleet_commands::model_args::ModelArgs;
 use ringfleet_commands::out;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_records::read::Options;
@@ -39,12 +40,12 @@ use crate::driver::subscriber::Subscriber;
 use crate::driver::{Application, Stage};
 
 /// The flags of `demo --app txmon`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct TxmonArgs {
     /// txmon: the thresholds to switch to half-way, as a file with one row [default: stricter ones, built in].
     #[arg(long, value_name = "FILE")]
     rules: Option<PathBuf>,
-    /// txmon: the XGBoost, LightGBM or safetensors model to switch to half-way [default: a larger one, built in].
+    /// txmon: the XGBoost, LightGBM, ONNX or safetensors model to switch to half-way [default: a larger one, built in].
     #[arg(long, value_name = "FILE")]
     model: Option<PathBuf>,
     /// txmon: take a field of the ledger from a column with another name.
@@ -59,6 +60,8 @@ pub(crate) struct TxmonArgs {
     /// txmon: only write each payment's features and label as CSV, to train a model.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["rules", "model"])]
     save_features: Option<PathBuf>,
+    #[command(flatten)]
+    import: ModelArgs,
 }
 
 /// The application with its input.
@@ -74,7 +77,7 @@ pub(crate) struct Streamed {
 impl Txmon {
     /// Reads the files, or takes what is built in. `None` if the features were saved instead.
     pub(crate) fn open(input: Option<&Path>, args: &TxmonArgs) -> CtlResult<Option<Self>> {
-        let policies = read::policies(args.rules.as_deref(), args.model.as_deref())?;
+        let policies = read::policies(args.rules.as_deref(), args.model.as_deref(), &args.import.options())?;
         let options = Options { encoding: args.encoding.clone(), ..Options::default() };
         let dialect = Dialect { columns: args.column.clone(), time_format: None, options };
         let (ledger, accounts) = match (input, args.seed) {

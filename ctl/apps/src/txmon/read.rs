@@ -7,6 +7,7 @@ use ringfleet_actor::{AnyTable, FieldType, Plain};
 use ringfleet_actors::txmon::ledger::{Kind, LedgerProblem, Transaction};
 use ringfleet_actors::txmon::v2::rules::{DEFAULT_RULES, FEATURES, MODEL, Rules};
 use ringfleet_client::tables::{TableSchema, TableShape};
+use ringfleet_commands::files::count;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_demo_data::{TXMON_MODELS, TXMON_RULES};
 use ringfleet_records::read::{Column, Input, Options, Reader};
@@ -30,22 +31,30 @@ const FIELDS: [Field; 7] =
     [("time_ms", &[]), ("kind", &[]), ("payer", &[]), ("payee", &[]), ("cents", &[]), ("label", &[]), ("country", &[])];
 
 /// The default rules with the first built-in model, and what replaces them.
-pub(super) fn policies(rules_file: Option<&Path>, model_file: Option<&Path>) -> CtlResult<[Policy; 2]> {
-    let first = Policy { rules: DEFAULT_RULES, model: model(None, TXMON_MODELS[0])?, versions: (1, 1) };
-    Ok([first, Policy { rules: rules(rules_file)?, model: model(model_file, TXMON_MODELS[1])?, versions: (2, 2) }])
+pub(super) fn policies(
+    rules_file: Option<&Path>,
+    model_file: Option<&Path>,
+    options: &ModelOptions,
+) -> CtlResult<[Policy; 2]> {
+    let built_in = model(None, TXMON_MODELS[0], &ModelOptions::default())?;
+    let (rules, model) = (rules(rules_file)?, model(model_file, TXMON_MODELS[1], options)?);
+    Ok([Policy { rules: DEFAULT_RULES, model: built_in, versions: (1, 1) }, Policy { rules, model, versions: (2, 2) }])
 }
 
-fn model(path: Option<&Path>, built_in: &[u8]) -> CtlResult<Vec<u8>> {
+fn model(path: Option<&Path>, built_in: &[u8], options: &ModelOptions) -> CtlResult<Vec<u8>> {
     let attempt = path.map_or("reading a built-in model".to_owned(), |path| format!("reading {}", path.display()));
     let file = path.map(std::fs::read).transpose().map_err(|error| CtlError::usage(&attempt, error))?;
     let (table, shape) = (MODEL.descriptor(), TableShape::Model { features: FEATURES.len() as u32 });
     let schema =
         TableSchema::new(table.name().to_owned(), table.layout_hash(), shape).declaring(table.named_features(), 1);
-    let imported = import_declared(file.as_deref().unwrap_or(built_in), &schema, &ModelOptions::default());
+    let imported = import_declared(file.as_deref().unwrap_or(built_in), &schema, options);
     let imported = imported.map_err(|error| CtlError::usage(&attempt, error))?;
     if let Some(path) = path {
         let mut reading = Reading::new(&path.display().to_string());
         reading.note("features", format_args!("matched by name, if it has names, with {}", FEATURES.join(", ")));
+        if let rows @ 1.. = imported.checked_rows() {
+            reading.note("checked", format_args!("{} as predicted", count(rows as u64, "row")));
+        }
         imported.warnings().iter().for_each(|warning| reading.warn(warning));
         reading.print(imported.description());
     }
@@ -264,8 +273,8 @@ mod tests {
     #[test]
     fn a_model_from_a_file_is_described() {
         assert_eq!(
-            with_file(TXMON_MODELS[1], |path| model(Some(path), &[])).ok(),
-            Some(model(None, TXMON_MODELS[1]).expect("a model"))
+            with_file(TXMON_MODELS[1], |path| model(Some(path), &[], &ModelOptions::default())).ok(),
+            Some(model(None, TXMON_MODELS[1], &ModelOptions::default()).expect("a model"))
         );
         crate::driver::reading::assert_said(&[": XGBoost", "with cents, is_transfer, hour"], 2);
     }

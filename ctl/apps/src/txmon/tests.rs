@@ -137,7 +137,7 @@ fn built_in(model: Model) -> Scenario {
     Scenario {
         ledger: generate::ledger(model),
         accounts: Accounts::default(),
-        policies: read::policies(None, None).unwrap(),
+        policies: read::policies(None, None, &ringfleet_tables::ModelOptions::default()).unwrap(),
     }
 }
 

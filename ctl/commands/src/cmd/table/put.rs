@@ -5,17 +5,16 @@ use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
-use ringfleet_client::tables::{NewTable, TableSchema};
+use ringfleet_client::tables::{NewTable, TableError, TableSchema};
 use ringfleet_records::ErrorKind;
-use ringfleet_tables::{
-    Activation, ImportOptions, Imported, ModelCheck, ModelOptions, Precision, Rounds, import_file, row_error_kind,
-};
+use ringfleet_tables::{ImportOptions, Imported, import_file, row_error_kind};
 use serde::Serialize;
 
 use super::{explain, show};
 use crate::app::{App, Cluster};
 use crate::error::{CtlError, CtlResult};
 use crate::files::{DecimalMark, assignment, count};
+use crate::model_args::ModelArgs;
 use crate::out::{self, escape_controls, thousands};
 
 /// A smaller upload gets no progress bar.
@@ -49,39 +48,8 @@ pub struct PutArgs {
     /// Keep the apostrophe in CSV text such as '=1+1.
     #[arg(long, help_heading = "Rows")]
     verbatim: bool,
-    /// Refuse the model unless it gives the library's predictions for these rows, which have a column for each feature.
-    #[arg(long, value_name = "ROWS", help_heading = "Models")]
-    check: Option<PathBuf>,
-    /// The column of ROWS with the predictions, or one for each output [default: prediction, or prediction_0 and so on].
-    #[arg(long, value_name = "COLUMN,...", value_delimiter = ',', requires = "check", help_heading = "Models")]
-    prediction: Vec<String>,
-    /// The largest difference that passes the check [default: 1e-5 of the predictions' size].
-    #[arg(long, value_name = "NUMBER", requires = "check", help_heading = "Models")]
-    tolerance: Option<f64>,
-    /// The value that stood for a missing one in training: nan, a marker, or 0 for XGBoost on a sparse matrix.
-    #[arg(long, value_name = "NUMBER", allow_hyphen_values = true, help_heading = "Models")]
-    missing: Option<f32>,
-    /// After XGBoost's early stopping, score up to the best round or with all [default: as Python does].
-    #[arg(long, value_name = "best|all", help_heading = "Models")]
-    rounds: Option<Rounds>,
-    /// The type of the features that LightGBM or histogram gradient boosting gets [default: f32].
-    #[arg(long, value_name = "f32|f64", help_heading = "Models")]
-    precision: Option<Precision>,
-    /// The names of the features in the order of training, if the file has none or others than the handler.
-    #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Models")]
-    features: Vec<String>,
-    /// A feature's categories in the order of their codes, if the file lacks them. Repeatable.
-    #[arg(long, value_name = "FEATURE=VALUE,...", value_parser = assignment, help_heading = "Models")]
-    categories: Vec<(String, String)>,
-    /// The handler passes a category that is a number, such as a month, as that number and not as its code.
-    #[arg(long, help_heading = "Models")]
-    category_values: bool,
-    /// What follows each hidden layer: relu, tanh, sigmoid, exp or identity.
-    #[arg(long, value_name = "NAME", help_heading = "Dense networks")]
-    activation: Option<Activation>,
-    /// What follows the last layer, which may also be softmax [default: identity].
-    #[arg(long, value_name = "NAME", help_heading = "Dense networks")]
-    output_activation: Option<Activation>,
+    #[command(flatten)]
+    model: ModelArgs,
 }
 
 #[derive(Debug, Serialize)]
@@ -125,7 +93,8 @@ pub(super) async fn run(app: &App, cluster: &Cluster, args: &PutArgs) -> CtlResu
         };
         let note = args.note.clone().unwrap_or_else(|| args.file_name());
         let new = NewTable::bytes(&schema, imported.bytes()).note(note).on_progress(&report);
-        let version = cluster.client.put_table(new, timeout).await.map_err(|error| explain(&attempt, error))?;
+        let put = cluster.client.put_table(new, timeout).await;
+        let version = put.map_err(|error| explain_upload(&attempt, &schema, error))?;
         (Some(version.version), version.digest)
     };
     let model = imported.model().map(|model| ModelSummary {
@@ -140,23 +109,18 @@ pub(super) async fn run(app: &App, cluster: &Cluster, args: &PutArgs) -> CtlResu
     out::print(app.global.output, &put, text)
 }
 
-impl PutArgs {
-    fn model_options(&self) -> ModelOptions {
-        let mut options = self.missing.into_iter().fold(ModelOptions::default(), ModelOptions::missing);
-        (options.activation, options.output) = (self.activation, self.output_activation);
-        (options.rounds, options.precision) = (self.rounds, self.precision);
-        (options.features, options.category_values) = (self.features.clone(), self.category_values);
-        let split =
-            |(feature, values): &(String, String)| (feature.clone(), values.split(',').map(str::to_owned).collect());
-        options.categories = self.categories.iter().map(split).collect();
-        options.check = self.check.as_ref().map(|path| {
-            let mut check = self.tolerance.into_iter().fold(ModelCheck::file(path), ModelCheck::tolerance);
-            check.predictions.clone_from(&self.prediction);
-            check
-        });
-        options
+/// A node knows its handler's features, while the coordinators have dropped them if it has joined under rules 3.
+fn explain_upload(attempt: &str, schema: &TableSchema, error: TableError) -> CtlError {
+    match &error {
+        TableError::Refused(cause) if schema.features.is_empty() && cause.contains("imported for other features") => {
+            let advice = "to have them matched by name, restart the nodes that have joined before cluster rules 4";
+            CtlError::refused(attempt, format!("{error}; {advice}"))
+        }
+        _ => explain(attempt, error),
     }
+}
 
+impl PutArgs {
     fn file_name(&self) -> String {
         let name = self.file.file_name().unwrap_or(self.file.as_os_str()).to_string_lossy();
         if name == "-" { "stdin".to_owned() } else { name.into_owned() }
@@ -165,7 +129,7 @@ impl PutArgs {
 
 async fn read(app: &App, args: &PutArgs, schema: &TableSchema) -> CtlResult<Imported> {
     let mut options = ImportOptions::default();
-    options.model = args.model_options();
+    options.model = args.model.options();
     (options.columns, options.defaults) = (args.column.clone(), args.default.clone());
     options.verbatim = args.verbatim;
     let text = (args.encoding.clone(), args.decimal.map(DecimalMark::symbol));
@@ -209,7 +173,10 @@ fn text(put: &Put<'_>) -> String {
     let mut lines = Vec::new();
     if let Some(model) = &put.model {
         lines.extend([("model", escape_controls(model.description)), ("steps", thousands(model.steps.into()))]);
-        lines.extend((!model.features.is_empty()).then(|| ("features", escape_controls(&model.features.join(", ")))));
+        lines.push(match model.features {
+            [] => ("features", "unnamed, so the handler must pass them in the order of training".to_owned()),
+            names => ("features", escape_controls(&names.join(", "))),
+        });
         let checked = format!("{} as predicted", count(model.checked_rows as u64, "row"));
         lines.extend((model.checked_rows > 0).then_some(("checked", checked)));
     }
