@@ -4,6 +4,7 @@ mod border;
 mod handlers;
 mod identity;
 mod limits;
+mod model;
 mod rights;
 mod sinks;
 
