@@ -256,26 +256,41 @@ fn the_time_of_a_capture_is_no_part_of_the_delay_of_a_later_timer() {
     }
 }
 
+/// A clock that jumps to `next_ns` after each look.
+#[derive(Debug, Default)]
+struct JumpingClock {
+    ns: AtomicU64,
+    next_ns: AtomicU64,
+}
+
+impl Clock for JumpingClock {
+    fn monotonic_ns(&self) -> u64 {
+        self.ns.swap(self.next_ns.load(Ordering::Relaxed), Ordering::Relaxed)
+    }
+    fn wall_ms(&self) -> u64 {
+        WALL_MS
+    }
+}
+
 #[test]
 fn orders_behind_a_slow_batch_hold_its_set_back_for_at_most_as_long() {
     const SECOND_NS: u64 = 1_000_000_000;
     // Orders at these tenths of a second after a batch of 4 s, and the tenth at which the next batch starts.
     let cases: [(&[u64], u64); 4] = [(&[], 0), (&[0], 10), (&[0, 9], 19), (&[0, 9, 18, 27, 36], 40)];
     for (orders, resumed) in cases {
-        let clock = Arc::new(TickingClock::default());
+        let clock = Arc::new(JumpingClock::default());
         let mut device = CpuDevice::stepped(&tiny(1), &types(), clock.clone()).expect("a device");
         make_set(&mut device, counters(DENSE));
         device.submit(Control::RouteCommit { version: 1 }).expect("room");
         device.submit(Control::Lease { deadline_ns: u64::MAX }).expect("room");
         assert!(device.settle(10));
         device.push_ingress(&[add(1)]);
-        clock.step_ns.store(4 * SECOND_NS, Ordering::Relaxed);
+        clock.next_ns.store(4 * SECOND_NS, Ordering::Relaxed);
         device.step(WorkerIndex(0));
-        clock.step_ns.store(0, Ordering::Relaxed);
-        clock.ns.store(4 * SECOND_NS, Ordering::Relaxed);
         device.push_ingress(&[add(1)]);
         for tenth in 0..=resumed {
-            clock.ns.store(4 * SECOND_NS + tenth * SECOND_NS / 10, Ordering::Relaxed);
+            clock.next_ns.store(4 * SECOND_NS + tenth * SECOND_NS / 10, Ordering::Relaxed);
+            clock.monotonic_ns();
             let version = tenth + 2;
             if orders.contains(&tenth) {
                 device.submit(Control::RouteCommit { version }).expect("room");
