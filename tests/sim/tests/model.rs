@@ -23,6 +23,11 @@ fn two_runs_of_a_seed_are_the_same() {
 }
 
 #[test]
+fn a_restore_brings_back_sets_beyond_a_lowered_quota() {
+    passes(1_798_630_219_520_001, 10);
+}
+
+#[test]
 fn readers_see_what_the_model_says() {
     for seed in [3, 6, 8] {
         passes(seed, 6);

@@ -17,7 +17,7 @@ mod tenants;
 pub(crate) use audit::Audit;
 pub(crate) use credentials::Credentials;
 pub use sessions::{Session, Sessions};
-pub(crate) use tenants::Tenants;
+pub(crate) use tenants::{Growth, Tenants};
 
 use crate::changes::Changes;
 use crate::command::{CommandBody, Outcome};

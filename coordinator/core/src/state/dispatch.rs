@@ -9,7 +9,7 @@ use crate::command::{Command, CommandBody, Outcome};
 use crate::groups::{GroupCommand, Groups, Scheduler};
 use crate::placement::{Balancer, Join, MemberState, Placement, PlacementCommand, Planning};
 use crate::rules::Rules;
-use crate::security::SecurityCommand;
+use crate::security::{Growth, SecurityCommand};
 use crate::tables::{TableCommand, Tables};
 use crate::topics::Topics;
 use crate::upkeep::Upkeep;
@@ -80,7 +80,8 @@ impl ClusterState {
                 }),
             CommandBody::ApplySet { .. } | CommandBody::ApplySetWithPolicy { .. } => {
                 let definition = body.definition().expect("the command applies a set");
-                self.apply_set(index, &SetDefinition { lineage: self.lineage_of(index, &definition), ..definition })
+                let definition = SetDefinition { lineage: self.lineage_of(index, &definition), ..definition };
+                self.apply_set(index, &definition, Growth::WithinQuota)
             }
             CommandBody::ScaleSet { set, workers, discard_state } => {
                 self.with_placement(index, |placement, cx| placement.scale_set(set, *workers, *discard_state, cx))
@@ -177,9 +178,9 @@ impl ClusterState {
         Lineage { tenant, set: members.unique(index, self.request_ms).max(1) }
     }
 
-    fn apply_set(&mut self, index: u64, definition: &SetDefinition) -> Result<Outcome, Refusal> {
+    fn apply_set(&mut self, index: u64, definition: &SetDefinition, growth: Growth) -> Result<Outcome, Refusal> {
         self.placement.check_definition(definition, self.rules)?;
-        self.security.tenants().check_set_quota(definition, &self.placement, &self.tables)?;
+        self.security.tenants().check_set_quota(definition, growth, &self.placement, &self.tables)?;
         let known = self.placement.sets().named(&definition.name).map(|it| (it.set, it.definition.max_actors));
         let outcome = match known {
             Some((set, _)) => self.with_placement(index, |placement, cx| placement.change_set(set, definition, cx)),
@@ -264,8 +265,10 @@ impl ClusterState {
     fn restore(&mut self, index: u64, request: &RestoreRequest) -> Result<Outcome, Refusal> {
         let group = self.groups.check_restore(request, self.placement.sets())?;
         let mut ids = Vec::new();
+        // Lowering a quota removes no set, so it must not keep one from coming back either.
+        let growth = if self.rules >= Rules::V4 { Growth::Any } else { Growth::WithinQuota };
         for (old, definition) in groups::in_creation_order(&request.sets) {
-            self.apply_set(index, &definition).map_err(|refusal| {
+            self.apply_set(index, &definition, growth).map_err(|refusal| {
                 Refusal::new(refusal.code, format!("set `{}`: {}", definition.name, refusal.message))
             })?;
             ids.push((old, self.placement.sets().last_id()));

@@ -16,6 +16,7 @@ use super::driver::{DEFAULT, Driver, StaleReader, TEAMS};
 use super::expected::{Book, DRAFT, FEED, Feed, LEDGER, Tenant, Topic};
 use super::shell::{During, Failed, PATIENCE, REFUSED};
 use super::{Check, Op};
+use crate::run::Depth;
 
 /// How long messages may outlast their retention.
 const RETENTION_LIMIT: Duration = Duration::from_secs(90);
@@ -264,6 +265,8 @@ impl Driver {
             self.delete_table(name).await?;
         }
         self.shell.run(&self.admin(), &format!("tenant delete {name}")).await?;
+        // A later tenant of this name has none of its revocations, and only real certificates tell whose they are.
+        self.revoked.retain(|user| user.tenant != name || self.plan.depth == Depth::T2);
         self.former.extend(self.tenants.remove(name).map(|tenant| (name, tenant.client)));
         self.tenants.values_mut().for_each(|tenant| _ = tenant.guests.remove(name));
         Ok(())

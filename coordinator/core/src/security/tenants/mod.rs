@@ -16,6 +16,8 @@ mod quotas;
 mod requests;
 mod status;
 
+pub(crate) use quotas::Growth;
+
 use crate::changes::{Changes, Part};
 use crate::placement::{Member, SetRecord, Sets};
 use ringfleet_control::credentials::Holder;

@@ -16,6 +16,13 @@ use std::collections::BTreeSet;
 const HEADER_BYTES: u64 = 16;
 const UNIT_BYTES: u64 = 32;
 
+/// How much a set may add to what its tenant has reserved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Growth {
+    WithinQuota,
+    Any,
+}
+
 fn plus(one: Reserved, other: Reserved) -> Reserved {
     Reserved {
         sets: one.sets + other.sets,
@@ -95,12 +102,15 @@ pub(super) fn check_bounded<'a>(quota: Quota, sets: impl Iterator<Item = &'a Set
 fn check_room<'a>(
     (whose, quota): (&str, Quota),
     (sets, rest): (impl Iterator<Item = &'a SetRecord> + Clone, Reserved),
-    definition: &SetDefinition,
+    (definition, growth): (&SetDefinition, Growth),
     members: &Members,
 ) -> Result<(), Refusal> {
     if counts_actors(quota) && actors_max(definition).is_none() {
         let message = format!("{whose} has a quota on actors or memory, so hashed keys need spec.max_actors");
         return Err(Refusal::new(RefusalCode::BadRequest, message));
+    }
+    if growth == Growth::Any {
+        return Ok(());
     }
     let others = plus(reserved(sets.clone().filter(|set| set.name() != definition.name), members), rest);
     check_growth(whose, quota, plus(reserved(sets, members), rest), plus(others, reserved_by(definition, members)))
@@ -119,6 +129,7 @@ impl Tenants {
     pub(crate) fn check_set_quota(
         &self,
         definition: &SetDefinition,
+        growth: Growth,
         placement: &Placement,
         tables: &Tables,
     ) -> Result<(), Refusal> {
@@ -127,7 +138,7 @@ impl Tenants {
         let Some(spec) = self.by_name.get(tenant) else { return Ok(()) };
         let held =
             (placement.sets().all().filter(|set| set.tenant() == tenant), reserved_by_tables(tenant, tables, None));
-        check_room((&format!("tenant `{tenant}`"), spec.quota), held, definition, placement.members())
+        check_room((&format!("tenant `{tenant}`"), spec.quota), held, (definition, growth), placement.members())
     }
 
     /// The same for a new version of a table.
@@ -157,7 +168,7 @@ impl Tenants {
         let creator = placement.sets().named(&definition.name).map_or(Some(by), |set| self.creators.get(&set.set));
         let Some((creator, quota)) = creator.and_then(|it| Some((it, self.quota_of(it)?))) else { return Ok(None) };
         let held = (self.sets_of_creator(creator, placement.sets()), Reserved::default());
-        check_room((&creator.to_string(), quota), held, definition, placement.members())?;
+        check_room((&creator.to_string(), quota), held, (definition, Growth::WithinQuota), placement.members())?;
         Ok(Some(creator.clone()))
     }
 
