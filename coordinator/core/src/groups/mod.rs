@@ -166,6 +166,9 @@ record! {
         /// The segments of its durable topics since the last checkpoint.
         #[serde(default, skip_serializing_if = "Staged::is_empty")]
         staged: Staged,
+        /// The tags of its topics that were deleted since the last checkpoint, from rules 4 on.
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        deleted_topics: BTreeSet<u32>,
         /// The sets that are deleted after their final checkpoint, each with the record that closed it.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         deleting: BTreeMap<u16, u64>,

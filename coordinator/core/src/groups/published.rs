@@ -11,13 +11,27 @@ impl Group {
     /// The topics of the cut in progress, with its segments.
     pub(super) fn topics_of(&self, cut: &Cut, time_ms: u64) -> Vec<StoredTopic> {
         let covered = self.staged.iter().filter(|(_, segment)| segment.id.stamp < self.last_cut);
-        let (segments, mut topics): (Staged, _) = (covered.chain(&cut.moved).copied().collect(), cut.topics.clone());
+        let own = covered.chain(&cut.moved).filter(|(folder, _)| !self.may_repeat_deleted(*folder));
+        let (segments, mut topics): (Staged, _) = (own.copied().collect(), cut.topics.clone());
         topics::append(&mut topics, &segments, time_ms);
         topics
+    }
+
+    /// C5: a rollback to before a topic's deletion publishes its messages again, and nodes cannot tell them from those for its successor.
+    /// That one takes effect with the next checkpoint, so it begins after that.
+    fn may_repeat_deleted(&self, folder: Folder) -> bool {
+        let is_rolled_back = self.recovery.as_ref().is_some_and(|recovery| recovery.id > self.committed());
+        is_rolled_back && self.deleted_topics.contains(&folder.tag)
     }
 }
 
 impl Groups {
+    pub(crate) fn topic_deleted(&mut self, name: &str, folder: Folder) {
+        if let Some(group) = self.by_name.get_mut(name) {
+            group.deleted_topics.insert(folder.tag);
+        }
+    }
+
     /// A topic of the group was declared or deleted. Only nodes that store topics may get the group's shards from now on.
     pub(crate) fn topics_changed(&mut self, index: u64, name: &str) {
         if let Some(group) = self.by_name.get_mut(name) {

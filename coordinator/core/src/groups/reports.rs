@@ -67,6 +67,7 @@ impl Group {
         self.base = RecoveryPlan { checkpoint: Some(checkpoint), sets, streams };
         self.saved |= self.closed_since.is_some_and(|since| since <= id);
         self.staged.retain(|(_, segment)| segment.id.stamp >= id);
+        self.deleted_topics.clear();
         self.failure = None;
         self.counts.checkpoints += 1;
         self.end_cut(index);

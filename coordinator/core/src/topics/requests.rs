@@ -102,6 +102,7 @@ impl Topics {
             TopicVerb::Delete { name } => {
                 let group = self.topic_mut(name)?.spec.group.clone();
                 if let Some(topic) = self.by_name.remove(name).filter(|_| cx.rules >= Rules::V4) {
+                    cx.groups.topic_deleted(&group, topic.folder);
                     self.orphans.add(name, topic.subscribers.into_keys().collect());
                 }
                 self.changed(&group, cx);

@@ -141,6 +141,30 @@ fn a_subscriber_of_a_deleted_topic_skips_nothing_of_the_next_one() {
 }
 
 #[test]
+fn a_replay_brings_no_message_of_a_deleted_topic_into_the_next_one() {
+    for (is_deleted, is_rolled_back, expected) in [(true, true, &[2][..]), (true, false, &[1, 2]), (false, true, &[1, 2])] {
+        let mut fleet = Fleet::publishing();
+        fleet.cluster.plain(CommandBody::SetRules { rules: Rules::V4 });
+        if is_deleted {
+            fleet.request(TopicVerb::Delete { name: TOPIC.into() });
+            fleet.declare();
+        }
+        if is_rolled_back {
+            fleet.lose(2);
+            fleet.stage(1, fleet.cluster.index, 1);
+            fleet.finish_recovery();
+        } else {
+            fleet.stage(1, fleet.group().cut - 1, 1);
+        }
+        fleet.finish_cut(0);
+        assert!(fleet.topic().in_effect);
+        fleet.stage(1, fleet.group().cut, 2);
+        fleet.checkpoint();
+        assert_eq!(fleet.tail(), expected, "deleted {is_deleted}, rolled back {is_rolled_back}");
+    }
+}
+
+#[test]
 fn only_the_last_holder_of_a_name_commits_and_a_late_copy_changes_nothing() {
     let mut fleet = Fleet::publishing();
     fleet.stage(1, fleet.group().cut, 10);
