@@ -218,7 +218,7 @@ impl Membership {
         agent: Option<Arc<Shared>>,
         tables: &[TypeTables],
     ) -> Self {
-        let table_types = tables.iter().map(|ty| ty.actor_type.clone()).collect();
+        let declared = tables.to_vec();
         let (tables_tx, tables) = watch::channel(Arc::default());
         let (supplement_tx, supplement) = watch::channel(Arc::default());
         let (lease_tx, lease) = watch::channel(LeaseGrant::default());
@@ -243,7 +243,7 @@ impl Membership {
         let (reports, reports_rx) = mpsc::channel(REPORTS_MAX);
         let tasks = vec![
             env.spawn("renew", member.clone().renew(agent, requests.clone())).abort_on_drop(),
-            env.spawn("watch-view", member.watch(table_types)).abort_on_drop(),
+            env.spawn("watch-view", member.watch(declared)).abort_on_drop(),
             env.spawn("report-released", asking.clone().report(reports_rx)).abort_on_drop(),
             env.spawn("node-requests", asking.serve(requests_rx, reports)).abort_on_drop(),
         ];
@@ -401,7 +401,8 @@ impl Member {
         }
     }
 
-    async fn watch(self, table_types: Vec<String>) {
+    async fn watch(self, declared: Vec<TypeTables>) {
+        let table_types = Vec::from_iter(declared.iter().map(|ty| ty.actor_type.clone()));
         let mut have: Option<Arc<NodeView>> = None;
         loop {
             let have_index = have.as_ref().map_or(0, |view| view.index);
@@ -416,6 +417,15 @@ impl Member {
                     Some(view) => have = Some(self.show_view(view, &table_types).await),
                     None => tracing::warn!(have_index, "directory delta does not apply; fetching the full directory"),
                 },
+                Ok(NodeAnswer::DeclareTables) => {
+                    let (incarnation, deadline_ms) = (self.joined.incarnation, millis(REQUEST_DEADLINE));
+                    let request = NodeRequest::DeclareTables { incarnation, tables: declared.clone(), deadline_ms };
+                    // After a failure the next watch is asked again.
+                    if let Err(failure) = self.coordinators.call(&request, REQUEST_DEADLINE).await {
+                        tracing::debug!(%failure, "tables not declared");
+                    }
+                    self.env.sleep_until(asked + RETRY_AFTER).await;
+                }
                 Ok(answer) if self.update_supplement(&answer) => {}
                 // Usually long past; a coordinator that does not wait is not asked all the time.
                 Ok(NodeAnswer::View(_) | NodeAnswer::Unchanged { .. }) => {

@@ -123,7 +123,9 @@ impl Service {
                 have_provenance,
                 rules,
             } => {
-                self.note_upgraded(caller, incarnation, rules).await?;
+                if let Some(answer) = self.note_upgraded(caller, incarnation, rules).await? {
+                    return Ok(Said::Answer(answer));
+                }
                 let view = self.watch_view(caller, incarnation, have_index, wait_ms).await?;
                 // After the view was taken: no node may run under a view that is newer than its topics, borders or provenance.
                 let state = self.group.published().state();
@@ -171,6 +173,10 @@ impl Service {
             NodeRequest::Tables { incarnation, report, deadline_ms } => {
                 self.tables_reported(caller, incarnation, report, self.deadline(deadline_ms)).await
             }
+            NodeRequest::DeclareTables { incarnation, tables, deadline_ms } => {
+                let body = CommandBody::Placement(PlacementCommand::Upgraded { incarnation, tables });
+                self.act(caller, incarnation, body, self.deadline(deadline_ms)).await
+            }
             NodeRequest::ReportRefusals { refusals, deadline_ms } => {
                 self.record_refusals(caller, refusals, self.deadline(deadline_ms)).await?;
                 Ok(NodeAnswer::Done { index: self.group.published().state().view_index() })
@@ -194,18 +200,21 @@ impl Service {
         answer.map(Said::Answer)
     }
 
-    /// A node that has joined before the switch to [`Rules::V4`] needs no restart to count as upgraded.
-    async fn note_upgraded(&self, caller: &Caller, incarnation: u64, rules: u16) -> Result<(), Failure> {
-        let is_news = {
+    /// A node that has joined before the switch to [`Rules::V4`] needs no restart to count as upgraded. Returns what it must do for that.
+    async fn note_upgraded(&self, caller: &Caller, incarnation: u64, rules: u16) -> Result<Option<NodeAnswer>, Failure> {
+        let reads_model = {
             let state = self.group.published().state();
-            let is_upgradable = state.live(Incarnation(incarnation)).is_some_and(|member| member.is_upgradable());
-            is_upgradable && rules >= Rules::V4 as u16 && state.rules() >= Rules::V4
+            let is_possible = rules >= Rules::V4 as u16 && state.rules() >= Rules::V4;
+            match state.live(Incarnation(incarnation)).filter(|member| is_possible && member.is_upgradable()) {
+                Some(member) => member.reads_model(),
+                None => return Ok(None),
+            }
         };
-        if is_news {
-            let body = CommandBody::Placement(PlacementCommand::Upgraded { incarnation });
-            self.act(caller, incarnation, body, self.deadline(WATCH_CONFIRM_MS)).await?;
+        if reads_model {
+            return Ok(Some(NodeAnswer::DeclareTables));
         }
-        Ok(())
+        let body = CommandBody::Placement(PlacementCommand::Upgraded { incarnation, tables: Vec::new() });
+        self.act(caller, incarnation, body, self.deadline(WATCH_CONFIRM_MS)).await.map(|_| None)
     }
 
     async fn watch_view(

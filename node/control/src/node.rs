@@ -223,6 +223,15 @@ wire! {
             /// How long to wait for the answer.
             deadline_ms: u32,
         },
+        /// The `tables` of its join again, after [`NodeAnswer::DeclareTables`].
+        DeclareTables {
+            /// Who.
+            incarnation: u64,
+            /// The tables that its types read.
+            tables: Vec<TypeTables>,
+            /// How long to wait for the answer.
+            deadline_ms: u32,
+        },
         /// Refusals of access, for the audit log. Coordinators of release 2b89472 refuse it.
         ReportRefusals {
             /// The refusals.
@@ -377,6 +386,8 @@ wire! {
         Provenance(Vec<(u16, u64)>),
         /// To a call about upkeep.
         Upkeep(super::upkeep::UpkeepAnswer),
+        /// To a watch of rules 4: the node has joined under earlier rules, which drop the features and outputs of its models.
+        DeclareTables,
     }
 }
 

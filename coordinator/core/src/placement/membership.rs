@@ -125,6 +125,12 @@ impl Member {
         self.placement.packed_journal && !self.placement.upgraded
     }
 
+    /// Whether one of its types reads a model.
+    #[must_use]
+    pub fn reads_model(&self) -> bool {
+        self.placement.tables.has_model()
+    }
+
     /// Key texts came with data protocol 5 and store format 2, which is what the node has announced in its join.
     pub(super) fn keeps_key_texts(&self) -> bool {
         self.placement.packed_journal

@@ -262,8 +262,12 @@ record! {
         EndHold { incarnation: u64 },
         /// The leader finds that such a node has run with them for long enough.
         ForgetLosses { incarnation: u64 },
-        /// A node that has joined under rules 3 implements the features of rules 4.
-        Upgraded { incarnation: u64 },
+        /// A node that has joined under rules 3 implements the features of rules 4. `tables` has what those rules dropped from its join.
+        Upgraded {
+            incarnation: u64,
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            tables: Vec<ringfleet_control::tables::TypeTables>,
+        },
     }
 }
 

@@ -67,9 +67,10 @@ impl Placement {
                     set.placement.new_capacity.take_if(|since| *since <= *as_of);
                 }
             }
-            PlacementCommand::Upgraded { incarnation } => {
+            PlacementCommand::Upgraded { incarnation, tables } => {
                 if let Some(node) = self.placement_of(*incarnation) {
                     node.upgraded = node.packed_journal;
+                    node.tables.complete(tables);
                 }
             }
             PlacementCommand::EndHold { incarnation } => {

@@ -3,9 +3,10 @@
 use super::{NodeTables, Table, Tables};
 use crate::placement::{Member, Obstacle, Placement, SetRecord, Sets, ShardRecord};
 use crate::rules::Rules;
+use crate::validate;
 use ringfleet_abi::{Incarnation, SetId};
 use ringfleet_control::TypeReport;
-use ringfleet_control::tables::{TableReport, TableSchema, TypeTables};
+use ringfleet_control::tables::{TableReport, TableSchema, TableShape, TypeTables};
 use ringfleet_control::tenants::{full_name, local_name, tenant_of};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,25 @@ impl NodeTables {
     /// The tables that the node's build of a type reads.
     fn declared(&self, actor_type: &str) -> &[TableSchema] {
         self.declared.iter().find(|ty| ty.actor_type == actor_type).map_or(&[], |ty| &ty.tables)
+    }
+
+    pub(crate) fn has_model(&self) -> bool {
+        self.declared.iter().flat_map(|ty| &ty.tables).any(|table| matches!(table.shape, TableShape::Model { .. }))
+    }
+
+    /// Adds the features and outputs of the models that it has declared under rules 3. Beyond their limit the node goes on without them.
+    pub(crate) fn complete(&mut self, types: &[TypeTables]) {
+        if validate::tables(types, Rules::V4).is_err() {
+            return;
+        }
+        for known in &mut self.declared {
+            let given = types.iter().filter(|ty| ty.actor_type == known.actor_type).flat_map(|ty| &ty.tables);
+            for full in given {
+                if let Some(table) = known.tables.iter_mut().find(|table| table.name == full.name) {
+                    (table.features, table.outputs) = (full.features.clone(), full.outputs);
+                }
+            }
+        }
     }
 
     fn schema_for(&self, set: &SetRecord, name: &str) -> Option<&TableSchema> {

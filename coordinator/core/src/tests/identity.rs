@@ -93,7 +93,7 @@ fn lineage(state: &ClusterState, set: &str) -> Lineage {
 fn a_node_counts_as_upgraded_once_it_has_said_so_under_rules_4() {
     let mut cluster = under(Rules::V3);
     let incarnation = cluster.admits(join("early", 4));
-    let upgraded = CommandBody::Placement(PlacementCommand::Upgraded { incarnation });
+    let upgraded = CommandBody::Placement(PlacementCommand::Upgraded { incarnation, tables: Vec::new() });
     assert!(!upgraded.exists_under(Rules::V3) && cluster.state.check_upgraded("it").is_err());
     cluster.plain(CommandBody::SetRules { rules: Rules::V4 });
     cluster.admits(join("late", 4));

@@ -33,7 +33,7 @@ impl Fleet {
         fleet.cluster.plain(CommandBody::SetRules { rules: Rules::V4 });
         for node in 1..=2 {
             fleet.join_reading(node, true);
-            fleet.run(PlacementCommand::Upgraded { incarnation: fleet.incarnation(node) });
+            fleet.run(PlacementCommand::Upgraded { incarnation: fleet.incarnation(node), tables: Vec::new() });
         }
         fleet
     }

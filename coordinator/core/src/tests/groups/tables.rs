@@ -260,12 +260,15 @@ fn placement_counts_the_memory_of_tables() {
 
 #[test]
 fn features_and_outputs_of_a_model_count_from_rules_4_and_outputs_only_if_all_nodes_take_them() {
+    let model = |feature: &str, outputs: usize| {
+        let schema = TableSchema::new(NAME.into(), 5, TableShape::Model { features: 1 });
+        let schema = schema.declaring([(feature, None)].into_iter(), outputs);
+        TypeTables { actor_type: TYPES[0].into(), tables: vec![schema] }
+    };
     let join = |fleet: &mut Fleet, node: u32, feature: &str, outputs: usize| {
         let mut body = join_body(&format!("n{node}"), fleet.cluster.index.into(), &[1], both_types());
         if let CommandBody::Join { tables, .. } = &mut body {
-            let schema = TableSchema::new(NAME.into(), 5, TableShape::Model { features: 1 });
-            let schema = schema.declaring([(feature, None)].into_iter(), outputs);
-            tables.push(TypeTables { actor_type: TYPES[0].into(), tables: vec![schema] });
+            tables.push(model(feature, outputs));
         }
         fleet.cluster.plain(body)
     };
@@ -276,6 +279,10 @@ fn features_and_outputs_of_a_model_count_from_rules_4_and_outputs_only_if_all_no
     fleet.cluster.plain(CommandBody::SetRules { rules: crate::Rules::V4 });
     join(&mut fleet, 2, "amount", 3);
     assert_eq!(declared(&fleet), Some((1, None)));
+    for (feature, outputs) in [("a".repeat(200_000), None), ("amount".to_owned(), Some(3))] {
+        fleet.run(PlacementCommand::Upgraded { incarnation: fleet.incarnation(1), tables: vec![model(&feature, 3)] });
+        assert_eq!(declared(&fleet), Some((1, outputs)));
+    }
 
     let mut fleet = Fleet::reading(0);
     fleet.cluster.plain(CommandBody::SetRules { rules: crate::Rules::V4 });

@@ -254,7 +254,7 @@ impl History {
     fn upgrade_node(&mut self) -> Option<()> {
         let waiting = self.replica.state.alive().filter(|member| !member.is_upgraded());
         let incarnation = self.rng.any(waiting.map(|member| member.incarnation))?;
-        self.place(PlacementCommand::Upgraded { incarnation });
+        self.place(PlacementCommand::Upgraded { incarnation, tables: Vec::new() });
         None
     }
 
