@@ -1,6 +1,8 @@
 //! Reads one version of a table from the store into host memory, off the agent's loop.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use ringfleet_actor::TableDescriptor;
@@ -11,6 +13,9 @@ use ringfleet_store::{Store, StoreError, TableDigest};
 use tokio::sync::{Notify, mpsc};
 
 use super::{LOAD_RETRY, Stores};
+
+/// How long a load waits for the node to open a further store.
+const FOLLOW_WAIT: Duration = Duration::from_secs(2);
 
 /// A ticket, and its data or why an attempt has failed.
 pub(super) type Outcome = (u64, Result<SharedTable, String>);
@@ -49,19 +54,32 @@ impl Load {
 
     /// The version's own store, unless another has a copy: a group that has moved there may have left a store that is gone.
     async fn store(&self) -> Result<Store, String> {
-        let mut stores = self.stores.as_ref().ok_or("the node has no store (start it with --store)")?.borrow().clone();
+        let mut opened = self.stores.clone().ok_or("the node has no store (start it with --store)")?;
+        loop {
+            let stores = opened.borrow_and_update().clone();
+            if let Some(store) = self.store_among(stores).await {
+                return Ok(store);
+            }
+            // A node that has just started may not have followed its groups to their store yet.
+            if !matches!(self.env.timeout(FOLLOW_WAIT, opened.changed()).await, Ok(Ok(()))) {
+                return Err("it is in a store that the node does not use (put it again, or change --store)".to_owned());
+            }
+        }
+    }
+
+    async fn store_among(&self, mut stores: BTreeMap<String, Store>) -> Option<Store> {
         let own = stores.remove(&self.table.version.store);
         if let Some(own) = &own
             && (stores.is_empty() || own.without_retries().has_table(&self.table.version).await == Ok(true))
         {
-            return Ok(own.clone());
+            return Some(own.clone());
         }
         for store in stores.into_values() {
             if store.without_retries().has_table(&self.table.version).await == Ok(true) {
-                return Ok(store);
+                return Some(store);
             }
         }
-        own.ok_or_else(|| "it is in a store that the node does not use (put it again, or change --store)".to_owned())
+        own
     }
 
     async fn attempt(&self) -> Result<SharedTable, String> {

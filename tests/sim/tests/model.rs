@@ -50,6 +50,12 @@ fn a_cluster_that_is_held_at_the_released_rules_shows_their_faults() {
 
 #[test]
 #[ignore = "full tier: seeds"]
+fn full_seeds_a_restarted_node_loads_a_table_from_the_store_that_its_groups_moved_to() {
+    passes(1_798_640_689_678_014, 18);
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
 fn full_seeds_readers_see_what_the_model_says() {
     for seed in 1..=12 {
         passes(seed, Plan::STEPS);
