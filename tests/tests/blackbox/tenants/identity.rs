@@ -107,7 +107,17 @@ fn nothing_of_a_deleted_set_topic_or_tenant_reaches_the_next_of_its_name() {
         let bob = User::new(&cluster, "bob", "operator bob --tenant shop").await?;
         says(&cluster, "tenant apply shop", 0, "").await?;
         for explain in ["explain sales 1", "explain sales 4 --deleted"] {
-            bob.says(explain, 3, "no set `sales`").await?;
+            // A node that has heard of the revocation hears of the deletion with its next renewal, and refuses until then.
+            let is_answered = async || {
+                let (code, said) = bob.ctl(explain).await?;
+                let is_early = ["is revoked", "not heard of the new tenant"].iter().any(|words| said.contains(words));
+                ensure!(
+                    if is_early { code == 4 } else { code == 3 && said.contains("no set `sales`") },
+                    "{code}: {said}"
+                );
+                Ok(!is_early)
+            };
+            cluster.until("the node to know the new tenant", is_answered).await?;
         }
         bob.declares_sales().await?;
         bob.sells(6, 46).await?;
