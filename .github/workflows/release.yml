@@ -24,7 +24,7 @@ jobs:
         if: github.event_name == 'push'
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: pip install 'maturin>=1.9,<2' wheel
-      - run: deploy/release/build.sh --features grpc "$RUNNER_TEMP/release"
+      - run: deploy/release/build.sh "$RUNNER_TEMP/release"
       - run: deploy/release/check.sh "$RUNNER_TEMP/release"
       # Cargo orders the crates by their dependencies, and builds each from its archive.
       - run: cargo publish --workspace --locked --dry-run

@@ -154,6 +154,7 @@ impl Coordinator {
                 views: Views::default(),
                 refusals: Refusals::default(),
                 duties: Default::default(),
+                connectors: Default::default(),
             });
             let mut tasks = vec![env.spawn("accept", accept(env.clone(), listener, service.clone())).abort_on_drop()];
             let http_addr = match http {

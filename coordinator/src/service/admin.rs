@@ -31,6 +31,8 @@ impl Service {
             AdminReply::Topics(self.topic_request(operation, *verb, deadline).await?)
         } else if let Some(verb) = request.security.take() {
             AdminReply::Security(self.security_request(caller, operation, *verb, deadline).await?)
+        } else if let Some(verb) = request.connectors.take() {
+            AdminReply::Connectors(self.connector_request(scope, *verb, deadline).await?)
         } else if let AdminVerb::Directory { have_index, wait_ms } = request.verb {
             return self.directory(scope, have_index, wait_ms, deadline).await;
         } else if request.key_types && request.verb == AdminVerb::Types {

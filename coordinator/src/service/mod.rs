@@ -8,6 +8,7 @@
 
 mod admin;
 mod border;
+mod connectors;
 mod groups;
 mod node;
 mod origin;
@@ -18,6 +19,7 @@ mod topics;
 mod upkeep;
 mod views;
 
+pub use connectors::Connectors;
 use origin::Operation;
 pub(crate) use placement::Balancing;
 pub use security::Refusals;
@@ -83,6 +85,8 @@ pub struct Service {
     pub refusals: Refusals,
     /// Jobs on the store.
     pub duties: Duties,
+    /// What connectors have reported.
+    pub connectors: Connectors,
 }
 
 /// What comes of a request that does not fail.

@@ -201,7 +201,12 @@ impl Service {
     }
 
     /// A node that has joined before the switch to [`Rules::V4`] needs no restart to count as upgraded. Returns what it must do for that.
-    async fn note_upgraded(&self, caller: &Caller, incarnation: u64, rules: u16) -> Result<Option<NodeAnswer>, Failure> {
+    async fn note_upgraded(
+        &self,
+        caller: &Caller,
+        incarnation: u64,
+        rules: u16,
+    ) -> Result<Option<NodeAnswer>, Failure> {
         let reads_model = {
             let state = self.group.published().state();
             let is_possible = rules >= Rules::V4 as u16 && state.rules() >= Rules::V4;

@@ -55,6 +55,7 @@ fn change(request: &AdminRequest) -> Option<Change<'_>> {
         (Some(verb), ..) => of_table(verb),
         (None, Some(verb), _) => of_topic(verb),
         (None, None, Some(verb)) => of_credential(verb),
+        (None, None, None) if request.connectors.is_some() => None,
         (None, None, None) => of_cluster(request),
     }
 }

@@ -71,6 +71,7 @@ impl Caller {
             tables: None,
             topics: None,
             security: None,
+            connectors: None,
             tenant: None,
             operation,
             deadline_ms: DEADLINE_MS,

@@ -139,6 +139,7 @@ impl Asker {
             tables: None,
             topics: None,
             security: None,
+            connectors: None,
             tenant: None,
             operation,
             deadline_ms: 250,

@@ -196,6 +196,7 @@ fn a_new_coordinator_that_hears_nothing_of_the_leader_does_not_vote() {
                 tables: None,
                 topics: None,
                 security: None,
+                connectors: None,
                 tenant: None,
                 operation,
                 deadline_ms: 1000,

@@ -215,6 +215,7 @@ impl Cluster {
             views: Views::default(),
             refusals: Default::default(),
             duties: Default::default(),
+            connectors: Default::default(),
         });
         self.net.services.lock().unwrap().insert(name.into(), Arc::downgrade(&service));
         let (fatal, told) = tokio::sync::watch::channel(None);
@@ -267,6 +268,7 @@ impl Cluster {
                     tables: None,
                     topics: None,
                     security: None,
+                    connectors: None,
                     tenant: None,
                     operation,
                     deadline_ms: 1000,

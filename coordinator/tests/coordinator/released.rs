@@ -171,6 +171,7 @@ fn a_new_cluster_has_the_newest_rules_and_answers_old_callers_in_their_format() 
             tables: None,
             topics: None,
             security: None,
+            connectors: None,
             tenant: None,
             operation: 0,
             deadline_ms: 0,

@@ -100,6 +100,7 @@ async fn fetch(service: &Service, have_index: u64) -> Bytes {
         tables: None,
         topics: None,
         security: None,
+        connectors: None,
         tenant: None,
         operation: 0,
         deadline_ms: 20_000,

@@ -16,13 +16,18 @@
 )]
 
 mod failure;
+#[cfg(any(feature = "kafka", feature = "webhook"))]
+mod http;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod manifest;
 mod monitor;
 mod names;
+mod report;
 mod retry_after;
 mod run;
+#[cfg(feature = "kafka")]
+mod schemas;
 mod secret;
 mod server;
 mod sink;

@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringfleet_env::{Env, Instant};
+use ringfleet_proto::control::connectors::ConnectorReport;
 use serde::{Deserialize, Serialize};
 
 use crate::manifest::Connector;
@@ -67,6 +68,19 @@ pub struct Status {
     pub retries: u64,
 }
 
+impl Status {
+    /// What the cluster is told, except for the connector's end there.
+    #[must_use]
+    pub fn report(&self) -> ConnectorReport {
+        let mut report = ConnectorReport::default();
+        (report.name, report.route, report.state) =
+            (self.name.clone(), self.route.clone(), self.state.name().to_owned());
+        (report.reason, report.lag) = (self.reason.clone(), self.lag);
+        (report.delivered, report.dead_letters) = (self.delivered, self.dead_letters);
+        report
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Monitor {
     env: Env,
@@ -106,6 +120,8 @@ struct Facts {
     has_backpressure: bool,
     /// Says why the destination, which has accepted work, completes none.
     stall: Option<String>,
+    /// Says why there is lag although both ends work.
+    remark: Option<String>,
 }
 
 impl Facts {
@@ -158,6 +174,10 @@ impl Monitor {
         self.facts().stall = reason;
     }
 
+    pub(crate) fn set_remark(&self, remark: Option<String>) {
+        self.facts().remark = remark;
+    }
+
     pub(crate) fn set_lag(&self, partition: u32, lag: u64) {
         self.facts().lag.insert(partition, lag);
     }
@@ -202,7 +222,7 @@ impl Monitor {
             Some(failure) => (State::Retrying, Some(failure.clone())),
             None if facts.stall.is_some() => (State::Backpressure, facts.stall.clone()),
             None if facts.has_backpressure => (State::Backpressure, Some(format!("waiting for {}", facts.destination))),
-            None if facts.has_run => (State::Running, None),
+            None if facts.has_run => (State::Running, facts.remark.clone()),
             None => (State::Starting, None),
         };
         Status {

@@ -8,12 +8,14 @@ use futures_util::future::{LocalBoxFuture, try_join_all};
 use ringfleet_client::Client;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::{BoundedTcp, Env, HTTP_REQUEST_LIMIT};
+use ringfleet_records::schemas::Language;
 use tokio::sync::watch;
 
 use crate::failure::{Failure, Outcome};
 use crate::manifest::{Connector, Spec};
 use crate::monitor::Monitor;
 use crate::names::Names;
+use crate::report::Reporter;
 use crate::{server, sink};
 
 /// The pause after a failure doubles between these.
@@ -101,15 +103,22 @@ async fn run_until(
         stopping.send_replace(true);
         env.sleep(STOP_TIMEOUT).await;
     };
-    tokio::select! {
+    let reporter = Reporter { client: &options.client, connectors, monitors: &monitors };
+    let ran = tokio::select! {
         ran = running => ran.map(drop),
         () = stopped => Ok(()),
         () = serving => Ok(()),
         () = ticking => Ok(()),
-    }
+        () = reporter.run() => Ok(()),
+    };
+    reporter.finish(ran.as_ref().err().map(|error| error.text.as_str())).await;
+    ran
 }
 
-#[cfg(not(all(feature = "kafka", feature = "parquet", feature = "webhook")))]
+pub(crate) fn check_built(language: Language) -> Outcome {
+    if language.is_built() { Ok(()) } else { Err(lacks(language.name())) }
+}
+
 pub(crate) fn lacks(feature: &str) -> Failure {
     Failure::Fatal(format!(
         "this program was built without the feature `{feature}`; build it with --features {feature}"

@@ -5,6 +5,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { type ApiError, token } from "./api";
 import { APPLICATIONS } from "./apps";
 import { CheckpointsPage } from "./cluster/checkpoints";
+import { ConnectorsPage } from "./cluster/connectors";
 import { DeadLettersPage } from "./cluster/deadletters";
 import { failedCount, failedText } from "./cluster/failures";
 import { NodesPage } from "./cluster/nodes";
@@ -36,6 +37,7 @@ const CLUSTER_TABS = {
   shards: "Shards",
   sets: "Sets",
   tables: "Tables",
+  connectors: "Connectors",
   checkpoints: "Checkpoints",
   deadletters: "Dead letters",
 };
@@ -124,6 +126,7 @@ export function Shell({ about, gatewayError }: { about: About; gatewayError?: Ap
     if (tab === "nodes") return <NodesPage overview={overview} />;
     if (tab === "shards") return <ShardsPage overview={overview} />;
     if (tab === "tables") return <TablesPage />;
+    if (tab === "connectors") return <ConnectorsPage />;
     if (tab === "checkpoints") return <CheckpointsPage overview={overview} />;
     return tab === "deadletters" ? <DeadLettersPage /> : <OverviewPage overview={overview} history={history} failures={failures} />;
   };

@@ -68,6 +68,23 @@ test("a message from the form reaches its actor and topic, as text and with all 
   await look(page, "set");
 });
 
+test("a connector shows with its state and its lag", async ({ page }) => {
+  const document = (kind: string, name: string, spec: object): string =>
+    JSON.stringify({ apiVersion: "ringfleet.io/v1alpha1", kind, metadata: { name }, spec });
+  site.write("topic.yaml", document("Topic", "test.notebook", {}));
+  site.write("sink.yaml", document("Connector", "pager", { sink: { topic: "test.notebook", to: { webhook: { url: `${url}nowhere` } } } }));
+  site.run("apply", "-f", "topic.yaml");
+  await open(page, "viewer");
+  await go(page, "Connectors");
+  await expect(card(page, "Connectors")).toContainText("No connector has reported");
+  site.run("tell", "notes", "1", "Memo", JSON.stringify({ id: 1, text: "", urgent: true, weight: 1, wide: 1, tags: [] }));
+  site.run("checkpoint", "create");
+  site.start("connector", "run", "-f", "sink.yaml");
+  await expect(page.getByRole("row", { name: /pager/ }).getByRole("cell")).toHaveText(["pager", "retrying", "1", "0", "0", /webhook/]);
+  await expect(card(page, "Connectors")).toContainText("pager: posting offset 0 to the webhook");
+  await look(page, "connectors");
+});
+
 test("a traced message shows as a timeline, and can be found again in its set's list", async ({ page }) => {
   site.write("players.yaml", ["test.ping", "test.pong"].map((name) => manifest(name, "test.player", "shards: 6")).join(""));
   site.run("apply", "-f", "players.yaml");

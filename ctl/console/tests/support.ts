@@ -30,6 +30,11 @@ export class Site {
     return execFileSync(BINARY, words, { ...this.options, encoding: "utf8", stdio: "pipe" });
   }
 
+  /** Starts a command that runs until the servers are stopped. */
+  start(...words: string[]): void {
+    this.children.push(spawn(BINARY, words, { ...this.options, stdio: "ignore" }));
+  }
+
   /** Starts a server, and gives the address that it says to open. */
   async serve(...words: string[]): Promise<string> {
     const child = spawn(BINARY, words, { ...this.options, stdio: ["ignore", "pipe", "ignore"] });

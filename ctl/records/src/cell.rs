@@ -23,6 +23,8 @@ pub(crate) enum Cell<'a> {
     Nanos(i128),
     /// An array or an object.
     Nested(Cow<'a, Value>),
+    /// An array whose items keep their types.
+    List(Vec<Cell<'a>>),
 }
 
 impl<'a> Cell<'a> {
@@ -60,6 +62,50 @@ impl<'a> Cell<'a> {
             Self::Text(text) => format!("`{}`", excerpt(text)),
             Self::Nanos(nanos) => format!("a time ({nanos} ns)"),
             Self::Nested(value) => excerpt(&value.to_string()),
+            Self::List(_) => excerpt(&self.clone().into_json().to_string()),
+        }
+    }
+
+    /// As a member or an item of [`Cell::Nested`].
+    pub fn into_json(self) -> Value {
+        match self {
+            Self::Null => Value::Null,
+            Self::Bool(value) => Value::Bool(value),
+            Self::Int(value) => i64::try_from(value).map_or_else(|_| value.to_string().into(), Value::from),
+            Self::Float(value) if value.is_finite() => value.into(),
+            Self::Float(value) => value.to_string().into(),
+            Self::Text(text) | Self::Decimal(text) => Value::String(text.into_owned()),
+            Self::Nested(value) => value.into_owned(),
+            Self::List(items) => items.into_iter().map(Self::into_json).collect(),
+            // No field takes an object of this shape, so the error shows what it was.
+            Self::Nanos(_) | Self::Binary => serde_json::json!({ "unsupported in a list": self.shown() }),
+        }
+    }
+
+    /// The same value, without a copy of its text.
+    #[inline]
+    pub fn borrowed(&self) -> Cell<'_> {
+        match self {
+            Self::Text(text) => Cell::Text(Cow::Borrowed(text)),
+            Self::Decimal(text) => Cell::Decimal(Cow::Borrowed(text)),
+            Self::Nested(value) => Cell::Nested(Cow::Borrowed(value)),
+            other => other.clone(),
+        }
+    }
+
+    #[cfg(any(feature = "avro", feature = "protobuf"))]
+    pub fn into_owned(self) -> Cell<'static> {
+        match self {
+            Self::Null => Cell::Null,
+            Self::Bool(value) => Cell::Bool(value),
+            Self::Int(value) => Cell::Int(value),
+            Self::Float(value) => Cell::Float(value),
+            Self::Decimal(text) => Cell::Decimal(Cow::Owned(text.into_owned())),
+            Self::Text(text) => Cell::Text(Cow::Owned(text.into_owned())),
+            Self::Binary => Cell::Binary,
+            Self::Nanos(nanos) => Cell::Nanos(nanos),
+            Self::Nested(value) => Cell::Nested(Cow::Owned(value.into_owned())),
+            Self::List(items) => Cell::List(items.into_iter().map(Self::into_owned).collect()),
         }
     }
 

@@ -111,6 +111,7 @@ impl Kind {
     fn put_nested(&self, cell: &Cell<'_>, time_unit: Option<i128>, bytes: &mut [u8]) -> Fit {
         let parsed: Value;
         let value = match cell {
+            Cell::List(items) => return self.put_items(cell, items.iter().map(Cell::borrowed), time_unit, bytes),
             Cell::Nested(value) => &**value,
             Cell::Text(text) => {
                 parsed = json::parse_exact(text).map_err(|_| cell.misfit(self))?;
@@ -118,25 +119,33 @@ impl Kind {
             }
             _ => return Err(cell.misfit(self)),
         };
-        let (element, items, offset) = match (self, value) {
-            (Self::Array { element, len }, Value::Array(items)) if items.len() == *len => (element, items, 0),
-            (Self::Vector { element, capacity, items_offset }, Value::Array(items)) if items.len() <= *capacity => {
-                bytes[..LENGTH_BYTES].copy_from_slice(&(items.len() as u16).to_le_bytes());
-                (element, items, *items_offset)
-            }
+        match (self, value) {
+            (_, Value::Array(items)) => self.put_items(cell, items.iter().map(Cell::of_json), time_unit, bytes),
             (Self::Struct(layout), Value::Object(object)) => {
-                return layout.put_object(object, bytes).map_err(|error| cell.misfit(format_args!("valid: {error}")));
+                layout.put_object(object, bytes).map_err(|error| cell.misfit(format_args!("valid: {error}")))
             }
-            _ => return Err(cell.misfit(self)),
+            _ => Err(cell.misfit(self)),
+        }
+    }
+
+    fn put_items<'a>(
+        &self,
+        list: &Cell<'_>,
+        items: impl ExactSizeIterator<Item = Cell<'a>>,
+        time_unit: Option<i128>,
+        bytes: &mut [u8],
+    ) -> Fit {
+        let (element, offset) = match self {
+            Self::Array { element, len } if items.len() == *len => (element, 0),
+            Self::Vector { element, capacity, items_offset } if items.len() <= *capacity => {
+                bytes[..LENGTH_BYTES].copy_from_slice(&(items.len() as u16).to_le_bytes());
+                (element, *items_offset)
+            }
+            _ => return Err(list.misfit(self)),
         };
         let size = element.bytes();
-        for (at, item) in items.iter().enumerate() {
-            let put = element.put(
-                &Cell::of_json(item),
-                Punctuation::Plain,
-                time_unit,
-                &mut bytes[offset + at * size..][..size],
-            );
+        for (at, item) in items.enumerate() {
+            let put = element.put(&item, Punctuation::Plain, time_unit, &mut bytes[offset + at * size..][..size]);
             put.map_err(|misfit| Box::new(Misfit { kind: ErrorKind::Value, ..*misfit }))?;
         }
         Ok(())

@@ -39,12 +39,8 @@ pub fn type_name(field: &FieldReport) -> String {
 /// 64 bits. The field's own type then parses them exactly. `NaN` and `Infinity`, as Python writes them, become strings too.
 pub fn parse_exact<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     // The positions in an error refer to the user's text.
-    serde_json::from_str(&quote_inexact(text)).or_else(|_| serde_json::from_str(text))
-}
-
-/// The text that [`parse_exact`] parses.
-pub(crate) fn quote_inexact(text: &str) -> Cow<'_, str> {
-    replace_inexact(text, |number| ["\"", number, "\""])
+    let quoted = replace_inexact(text, |number| ["\"", number, "\""]);
+    serde_json::from_str(&quoted).or_else(|_| serde_json::from_str(text))
 }
 
 /// Parses JSON with null for each number that [`parse_exact`] makes a string of, which tells them from the user's strings.

@@ -7,9 +7,10 @@
 //! | [`Layout`] | The fields of one message or state: bytes to and from JSON, and a JSON Schema |
 //! | [`floats`] | Narrow floats in type reports |
 //! | [`Keys`] | Text to actor keys |
-//! | [`read`] | Rows of CSV, JSON Lines and Parquet files, by column name |
+//! | [`read`] | Rows of CSV, JSON Lines, Parquet and Avro files, by column name |
 //! | [`Encoder`] | Those rows to keys and payloads |
 //! | [`Loader`] | Both, over several files and folders |
+//! | [`JsonEncoder`], [`schemas`] | Single records of a stream: JSON, Avro (feature `avro`) and Protobuf (feature `protobuf`) |
 //! | [`batch`] | A JSON array of messages to keys and payloads |
 //! | [`write`](mod@write) | Keys and states to files |
 //! | [`CsvWriter`] | Any other rows to CSV |
@@ -39,10 +40,14 @@ mod number;
 pub mod read;
 mod record;
 mod rows;
+mod scan;
 mod schema;
+pub mod schemas;
 #[cfg(test)]
 mod tests;
 mod time;
+#[cfg(any(feature = "arrow", feature = "avro", feature = "protobuf"))]
+mod typed;
 pub mod write;
 
 pub use amount::{Amount, decimal_mark_of};
@@ -53,6 +58,7 @@ pub use key_syntax::Syntax as KeySyntax;
 pub use keys::{KeyError, KeyForm, Keys};
 pub use layout::Layout;
 pub use load::Loader;
+pub use record::JsonEncoder;
 pub use rows::{Encoder, Rows};
 
 /// A file format.

@@ -11,7 +11,7 @@ const LISTED_MAX: usize = 24;
 /// Shorter names, such as `x` and `y`, differ by one letter on purpose.
 const MISSPELT_LETTERS_MIN: usize = 4;
 
-fn letters(name: &str) -> impl Iterator<Item = char> {
+pub(crate) fn letters(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
 }
 

@@ -1,151 +1,46 @@
 //! One JSON object as a row, for streams in which each record stands alone.
 
-use std::borrow::Cow;
-use std::fmt;
-
-use serde::Deserialize;
-use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
 use crate::json;
-use crate::read::{Column, JsonObject};
-use crate::rows::{Encoder, Row, Rows};
+use crate::read::JsonObject;
+use crate::rows::{Encoder, Rows};
+use crate::scan::Scanner;
 
-impl Encoder {
-    /// Appends the object in `text`, which is read as a line of JSON Lines is. After an error `rows` is as before.
-    pub fn encode_json(&self, text: &str, rows: &mut Rows) -> Result<(), Error> {
-        let text = text.trim_start_matches('\u{feff}').trim();
-        // A fraction in a flat member fails the parse, so most records without a point need no search for one.
-        let flat = (!text.contains('.')).then(|| Members::parse(text, self.columns())).flatten();
-        if flat.is_some_and(|members| members.is_flat() && self.encode_row(&members, rows).is_ok()) {
-            return Ok(());
-        }
-        let exact = json::quote_inexact(text);
-        if Members::parse(&exact, self.columns()).is_some_and(|members| self.encode_row(&members, rows).is_ok()) {
-            return Ok(());
-        }
-        self.encode_json_tree(text, rows)
+/// Makes one message of each JSON object, which is read as a line of JSON Lines is.
+#[derive(Clone, Debug)]
+pub struct JsonEncoder {
+    encoder: Encoder,
+    scanner: Scanner,
+}
+
+impl JsonEncoder {
+    /// Takes the key and the fields from the members that `encoder` names.
+    #[must_use]
+    pub fn new(encoder: Encoder) -> Self {
+        Self { scanner: Scanner::new(encoder.columns()), encoder }
     }
 
-    /// Finds every spelling of a name, and explains errors.
-    pub(crate) fn encode_json_tree(&self, text: &str, rows: &mut Rows) -> Result<(), Error> {
+    /// Appends the object in `text`. After an error `rows` is as before.
+    pub fn encode(&mut self, text: &str, rows: &mut Rows) -> Result<(), Error> {
+        let text = text.trim_start_matches('\u{feff}').trim();
+        if self.scanner.scan(text) && self.encoder.encode_row(&self.scanner.row(text), rows).is_ok() {
+            return Ok(());
+        }
+        self.encode_tree(text, rows)
+    }
+
+    /// Decides what the scanner does not, and explains errors.
+    fn encode_tree(&self, text: &str, rows: &mut Rows) -> Result<(), Error> {
         let object: Map<String, Value> = match json::parse_exact(text) {
             Ok(Value::Object(object)) => object,
             Ok(_) => return Err(Error::new(ErrorKind::Row, "not a JSON object")),
             Err(error) => return Err(Error::new(ErrorKind::Row, format_args!("not JSON: {error}"))),
         };
-        let row = JsonObject { object: &object, text: text.as_bytes(), columns: self.columns() };
-        self.encode_row(&row, rows)
-            .map_err(|(column, error)| error.at(format_args!("member `{}`", self.columns()[column].name)))
-    }
-}
-
-/// The common case, without a tree: each column is a member of exactly its name.
-struct Members<'a>(Vec<Option<Cell<'a>>>);
-
-impl<'a> Members<'a> {
-    fn parse(text: &'a str, columns: &[Column]) -> Option<Self> {
-        let mut parser = serde_json::Deserializer::from_str(text);
-        let cells = parser.deserialize_map(ObjectVisitor(columns)).ok()?;
-        parser.end().ok()?;
-        let is_complete = columns.iter().zip(&cells).all(|(column, cell)| cell.is_some() || !column.is_read());
-        // Only the tree can tell a key such as `1.0` from `"1.0"`.
-        let is_key_plain = !matches!(&cells[0], Some(Cell::Text(key)) if json::is_inexact(key));
-        (is_complete && is_key_plain).then_some(Self(cells))
-    }
-
-    fn is_flat(&self) -> bool {
-        !self.0.iter().any(|cell| matches!(cell, Some(Cell::Nested(_))))
-    }
-}
-
-impl Row for Members<'_> {
-    fn cell(&self, column: usize) -> Result<Cell<'_>, Error> {
-        Ok(match &self.0[column] {
-            Some(Cell::Text(text)) => Cell::Text(Cow::Borrowed(text)),
-            Some(Cell::Nested(value)) => Cell::Nested(Cow::Borrowed(value)),
-            other => other.clone().unwrap_or(Cell::Null),
-        })
-    }
-}
-
-struct ObjectVisitor<'c>(&'c [Column]);
-
-impl<'de> Visitor<'de> for ObjectVisitor<'_> {
-    type Value = Vec<Option<Cell<'de>>>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut cells = Vec::new();
-        cells.resize_with(self.0.len(), || None);
-        // A name with an escape cannot be borrowed, which fails this parse.
-        while let Some(name) = map.next_key::<&str>()? {
-            let mut wanted = (0..self.0.len()).filter(|&at| self.0[at].is_read() && self.0[at].name == name);
-            let Some(first) = wanted.next() else {
-                map.next_value::<IgnoredAny>()?;
-                continue;
-            };
-            cells[first] = Some(map.next_value_seed(CellVisitor)?);
-            wanted.for_each(|at| cells[at] = cells[first].clone());
-        }
-        Ok(cells)
-    }
-}
-
-struct CellVisitor;
-
-impl<'de> DeserializeSeed<'de> for CellVisitor {
-    type Value = Cell<'de>;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Cell<'de>, D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
-
-/// Fractions arrive as text.
-impl<'de> Visitor<'de> for CellVisitor {
-    type Value = Cell<'de>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value")
-    }
-
-    fn visit_unit<E>(self) -> Result<Cell<'de>, E> {
-        Ok(Cell::Null)
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<Cell<'de>, E> {
-        Ok(Cell::Bool(value))
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<Cell<'de>, E> {
-        Ok(Cell::Int(value.into()))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<Cell<'de>, E> {
-        Ok(Cell::Int(value.into()))
-    }
-
-    fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Cell<'de>, E> {
-        Ok(Cell::Text(Cow::Borrowed(text)))
-    }
-
-    fn visit_str<E>(self, text: &str) -> Result<Cell<'de>, E> {
-        Ok(Cell::Text(Cow::Owned(text.to_owned())))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Cell<'de>, A::Error> {
-        Value::deserialize(SeqAccessDeserializer::new(items)).map(|value| Cell::Nested(Cow::Owned(value)))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, members: A) -> Result<Cell<'de>, A::Error> {
-        Value::deserialize(MapAccessDeserializer::new(members)).map(|value| Cell::Nested(Cow::Owned(value)))
+        let columns = self.encoder.columns();
+        let encoded = self.encoder.encode_row(&JsonObject { object: &object, text: text.as_bytes(), columns }, rows);
+        encoded.map_err(|(column, error)| error.at(format_args!("member `{}`", columns[column].name)))
     }
 }
 
@@ -159,13 +54,13 @@ mod tests {
     use super::*;
     use crate::{KeyForm, Keys, Layout};
 
-    fn encoder() -> Encoder {
+    fn encoder() -> JsonEncoder {
         let field =
             |name: &str, scalar, count, offset_bytes| FieldReport { name: name.into(), scalar, count, offset_bytes };
         let fields = [field("id", Scalar::I64, 0, 0), field("x", Scalar::F32, 0, 8), field("pair", Scalar::U16, 2, 12)];
         let mut encoder = Encoder::new(&Layout::of_fields(&fields, 16), "id", &Keys::new(KeyForm::Auto, "t")).unwrap();
         encoder.set_default("x", "9").unwrap();
-        encoder
+        JsonEncoder::new(encoder)
     }
 
     #[test]
@@ -176,9 +71,9 @@ mod tests {
             r#"{"id":7,"x":0.5,"pair":[1,2],"more":{}}"#,
             "\u{feff}{\n \"ID\": \"7\", \"X\": 5e-1, \"pair\": [1, 2]\n}\n",
         ] {
-            encoder().encode_json(text, &mut rows).unwrap();
+            encoder().encode(text, &mut rows).unwrap();
         }
-        let error = encoder().encode_json(r#"{"id":7,"x":1,"pair":[1,70000]}"#, &mut rows).unwrap_err();
+        let error = encoder().encode(r#"{"id":7,"x":1,"pair":[1,70000]}"#, &mut rows).unwrap_err();
         assert!(error.to_string().starts_with("member `pair`: "), "{error}");
         assert_eq!(Vec::from_iter(rows.iter()), [(7, &payload[..]); 2]);
     }
@@ -188,7 +83,7 @@ mod tests {
         let numbers =
             ["7", "-0", "-3", "7.0", "\"7.0\"", "\"\\u0037\"", "1e99", "NaN", "null", "true", "\"\"", "[1]", "07"];
         let pairs = ["[1,2]", "[1,2]", "[1.0,\"2\"]", "[1e0,2]", "\"[1,2]\"", "{}", "3"];
-        let (encoder, mut random, mut accepted) = (encoder(), SmallRng::seed_from_u64(40), 0);
+        let (mut encoder, mut random, mut accepted) = (encoder(), SmallRng::seed_from_u64(40), 0);
         for _ in 0..3000 {
             let mut members = Vec::new();
             for (name, values) in
@@ -200,12 +95,42 @@ mod tests {
             }
             let text = format!("{{{}}}{}", members.join(","), if random.random_bool(0.05) { "x" } else { "" });
             let (mut fast, mut tree) = (Rows::new(), Rows::new());
-            let outcomes =
-                (encoder.encode_json(&text, &mut fast).is_ok(), encoder.encode_json_tree(&text, &mut tree).is_ok());
+            let outcomes = (encoder.encode(&text, &mut fast).is_ok(), encoder.encode_tree(&text, &mut tree).is_ok());
             assert!(outcomes.0 == outcomes.1 && fast.iter().eq(tree.iter()), "{text}");
-            accepted +=
-                usize::from(outcomes.0 && Members::parse(&json::quote_inexact(&text), encoder.columns()).is_some());
+            accepted += usize::from(outcomes.0 && encoder.scanner.scan(&text));
         }
         assert!(accepted > 100, "{accepted}");
+    }
+
+    #[test]
+    fn nested_and_respelt_members_are_found_without_a_tree_and_as_the_tree_finds_them() {
+        let field =
+            |(at, name): (u16, &str)| FieldReport { name: name.into(), scalar: Scalar::U8, count: 0, offset_bytes: at };
+        let fields = Vec::from_iter((0..).zip(["at.x", "at.in.y", "unit_price", "at.0"]).map(field));
+        let mut encoder = Encoder::without_key(&Layout::of_fields(&fields, 4)).unwrap();
+        fields.iter().for_each(|field| encoder.set_default(&field.name, "0").unwrap());
+        let mut encoder = JsonEncoder::new(encoder);
+        assert!(encoder.scanner.scan(r#"{"At": {"x": 1, "in": {"Y": 2}}, "unitPrice": 3, "more": [{}]}"#));
+
+        fn object(random: &mut SmallRng, depth: u32) -> String {
+            let names = ["at", "AT", "x", "in", "y", "at.x", "at_x", "at.in", "in.y", "unitPrice", "unit_price", "0"];
+            let members = (0..random.random_range(0..4)).map(|_| {
+                let value = match random.random_range(0..8) {
+                    0..4 if depth < 2 => object(random, depth + 1),
+                    4 => (*["null", "[5]"].choose(random).unwrap()).to_owned(),
+                    _ => random.random_range(1..200).to_string(),
+                };
+                format!("\"{}\":{value}", names.choose(random).unwrap())
+            });
+            format!("{{{}}}", Vec::from_iter(members).join(","))
+        }
+        let (mut random, mut filled) = (SmallRng::seed_from_u64(65), 0);
+        for _ in 0..20_000 {
+            let (text, mut fast, mut tree) = (object(&mut random, 0), Rows::new(), Rows::new());
+            let outcomes = (encoder.encode(&text, &mut fast).is_ok(), encoder.encode_tree(&text, &mut tree).is_ok());
+            assert!(outcomes.0 == outcomes.1 && fast.iter().eq(tree.iter()), "{text}");
+            filled += usize::from(encoder.scanner.scan(&text) && fast.payloads().iter().any(|byte| *byte > 0));
+        }
+        assert!(filled > 1000, "{filled}");
     }
 }

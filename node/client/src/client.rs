@@ -7,6 +7,7 @@ use std::time::Duration;
 use ringfleet_abi::{SessionId, SetId};
 use ringfleet_env::Env;
 use ringfleet_link::{Alpn, BindError, Endpoint, Expect, Identity, LinkConfig, Role, Striper, Striping};
+use ringfleet_proto::control::connectors::{ConnectorReport, ConnectorVerb};
 use ringfleet_proto::control::credentials::{SecurityAnswer, SecurityVerb};
 use ringfleet_proto::control::durability::StoreReport;
 use ringfleet_proto::control::tenants::PageCall;
@@ -201,6 +202,12 @@ impl Client {
     #[doc(hidden)]
     pub async fn security(&self, verb: SecurityVerb, limit: Duration) -> Result<SecurityAnswer, CallError> {
         self.coordinators.security(verb, limit).await
+    }
+
+    /// Reports on a connector, or lists the tenant's.
+    #[doc(hidden)]
+    pub async fn connectors(&self, verb: ConnectorVerb, limit: Duration) -> Result<Vec<ConnectorReport>, CallError> {
+        self.coordinators.connectors(verb, limit).await
     }
 
     /// Refuses a topic as [`Session::subscribe`] does.

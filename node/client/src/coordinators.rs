@@ -18,6 +18,7 @@ use ringfleet_abi::SetId;
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::{Alpn, ConnectError, Connection, Endpoint, Expect, Role, Tenancy};
 use ringfleet_proto::control::codec::exchange;
+use ringfleet_proto::control::connectors::{ConnectorReport, ConnectorVerb};
 use ringfleet_proto::control::credentials::{SecurityAnswer, SecurityVerb};
 use ringfleet_proto::control::document::TENANT_DEFAULT;
 use ringfleet_proto::control::durability::StoreReport;
@@ -236,6 +237,17 @@ impl Coordinators {
         }
     }
 
+    pub(crate) async fn connectors(
+        &self,
+        verb: ConnectorVerb,
+        limit: Duration,
+    ) -> Result<Vec<ConnectorReport>, CallError> {
+        match self.request(AdminRequest { connectors: Some(Box::new(verb)), ..plain(AdminVerb::Types) }, limit).await? {
+            AdminReply::Connectors(reports) => Ok(reports),
+            _ => Err(CallError::Refused(Refusal::upgrade_required("a list of connectors"))),
+        }
+    }
+
     /// Never returns [`AdminReply::Failed`].
     async fn request(&self, request: AdminRequest, mut limit: Duration) -> Result<AdminReply, CallError> {
         // C11: an older coordinator would skip the tenant, and act in `default`.
@@ -387,7 +399,8 @@ impl Coordinators {
                 reply @ (AdminReply::KeyTypes(_)
                 | AdminReply::Tables(_)
                 | AdminReply::Topics(_)
-                | AdminReply::Security(_)),
+                | AdminReply::Security(_)
+                | AdminReply::Connectors(_)),
             ) => {
                 return Try::Final(Ok(reply));
             }

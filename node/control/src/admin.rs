@@ -1,6 +1,7 @@
 //! What an operator, a viewer or a client asks of the coordinator (C1: every answer is linearizable).
 
 use super::change::ViewChange;
+use super::connectors::{ConnectorReport, ConnectorVerb};
 use super::credentials::{SecurityAnswer, SecurityVerb};
 use super::document::ActorSet;
 use super::durability::{GroupInfo, RestoreRequest, StoreReport};
@@ -43,6 +44,9 @@ wire! {
         /// The same for credentials and the audit log.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub security: Option<Box<SecurityVerb>>,
+        /// The same for the reports of connectors.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub connectors: Option<Box<ConnectorVerb>>,
         /// The tenant that the caller acts for. Absent: that of its certificate, or all for an administrator. An older coordinator ignores this.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub tenant: Option<String>,
@@ -63,6 +67,7 @@ impl AdminRequest {
             tables: None,
             topics: None,
             security: None,
+            connectors: None,
             tenant: None,
         }
     }
@@ -70,10 +75,11 @@ impl AdminRequest {
     /// The verb whose roles may make this request.
     #[must_use]
     pub fn access(&self) -> super::Verb {
-        match (&self.tables, &self.topics) {
-            (Some(tables), _) => tables.verb(),
-            (None, Some(topics)) => topics.verb(),
-            (None, None) => self.security.as_ref().map_or(self.verb.verb(), |security| security.verb()),
+        match (&self.tables, &self.topics, &self.security) {
+            (Some(tables), ..) => tables.verb(),
+            (None, Some(topics), _) => topics.verb(),
+            (None, None, Some(security)) => security.verb(),
+            (None, None, None) => self.connectors.as_ref().map_or(self.verb.verb(), |connectors| connectors.verb()),
         }
     }
 }
@@ -511,6 +517,8 @@ wire! {
         Topics(TopicAnswer),
         /// To [`AdminRequest::security`].
         Security(SecurityAnswer),
+        /// To [`AdminRequest::connectors`].
+        Connectors(Vec<ConnectorReport>),
     }
 }
 
@@ -528,7 +536,11 @@ impl From<AdminReply> for Result<AdminAnswer, Failure> {
         match reply {
             AdminReply::Answer(answer) => Ok(answer),
             AdminReply::Failed(failure) => Err(failure),
-            AdminReply::KeyTypes(_) | AdminReply::Tables(_) | AdminReply::Topics(_) | AdminReply::Security(_) => {
+            AdminReply::KeyTypes(_)
+            | AdminReply::Tables(_)
+            | AdminReply::Topics(_)
+            | AdminReply::Security(_)
+            | AdminReply::Connectors(_) => {
                 Err(Failure::Unknown { message: "the reply belongs to another request".to_owned() })
             }
         }

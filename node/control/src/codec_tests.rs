@@ -91,6 +91,7 @@ fn apply() -> AdminRequest {
         tables: None,
         topics: None,
         security: None,
+        connectors: None,
         tenant: None,
         operation: 1 << 100,
         deadline_ms: 1000,

@@ -27,6 +27,7 @@
 //! | [`durability`] | Recovery groups, checkpoints and journal streams |
 //! | [`tables`] | Shared tables: versions, switches and uploads |
 //! | [`topics`] | Durable topics: logs, segments and subscribers |
+//! | [`connectors`] | Reports of running connectors |
 //! | [`spans`] | Calls to nodes about traces, watched actors and provenance |
 //! | [`failure`] | Failures and refusal codes |
 //! | [`access`] | The table of roles and verbs (C11) |
@@ -72,6 +73,7 @@ pub mod change;
 pub mod clock;
 pub mod codec;
 mod conditions;
+pub mod connectors;
 pub mod credentials;
 mod definition;
 mod digest;

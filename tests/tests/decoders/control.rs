@@ -126,6 +126,7 @@ fn admin_requests() -> Vec<AdminRequest> {
         tables: None,
         topics: None,
         security: None,
+        connectors: None,
         tenant: None,
         operation: 1 << 100,
         deadline_ms: 5,

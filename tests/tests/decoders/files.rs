@@ -5,7 +5,7 @@ use std::io::Cursor;
 use ringfleet_proto::control::{FieldReport, Scalar, Shape, TypeReport};
 use ringfleet_records::read::{Input, Options, Reader};
 use ringfleet_records::write::{self, Writer};
-use ringfleet_records::{Encoder, Error, Format, KeyForm, Keys, Layout, Rows};
+use ringfleet_records::{Encoder, Error, Format, JsonEncoder, KeyForm, Keys, Layout, Rows};
 
 use crate::{feed, fuzz};
 
@@ -66,7 +66,7 @@ fn rows_of_text_files() {
     });
 }
 
-/// A record of a stream takes a parser of its own, which must agree with that of files.
+/// A record of a stream must be read as a line of a file is.
 #[test]
 fn single_json_records() {
     let seeds = [
@@ -74,10 +74,10 @@ fn single_json_records() {
         r#"{"name":"é","more":{"a":NaN},"x":"[3,4]","at_ms":9007199254740993,"key":18446744073709551615}"#,
     ];
     let seeds = seeds.map(|seed| seed.as_bytes().to_vec());
-    let encoder = Encoder::new(&layout(), "key", &Keys::new(KeyForm::Auto, "t")).unwrap();
+    let encoder = JsonEncoder::new(Encoder::new(&layout(), "key", &Keys::new(KeyForm::Auto, "t")).unwrap());
     let encode = |bytes: &[u8]| {
         let mut rows = Rows::new();
-        let outcome = encoder.encode_json(str::from_utf8(bytes).ok()?, &mut rows);
+        let outcome = encoder.clone().encode(str::from_utf8(bytes).ok()?, &mut rows);
         assert_eq!(rows.len(), usize::from(outcome.is_ok()));
         outcome.ok().map(|()| rows)
     };

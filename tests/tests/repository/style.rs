@@ -4,7 +4,7 @@ use crate::text::{Source, Token, file, files};
 
 /// Where time may pass: everybody else waits for a condition, through the environment.
 const SLEEPERS: &[&str] = &["node/env/"];
-/// Where `unsafe` may be allowed: the rings, the devices, the byte layout of records, macro output, and Arrow's C interface.
+/// Where `unsafe` may be allowed: the rings, the devices, the byte layout of records, macro output, and the C interfaces of Arrow and librdkafka.
 const UNSAFE_ALLOWED: &[&str] = &[
     "kernels/abi/",
     "kernels/actor/src/",
@@ -14,6 +14,7 @@ const UNSAFE_ALLOWED: &[&str] = &[
     "node/cuda/",
     "node/process/",
     "node/gpu/",
+    "ctl/connect/src/kafka/native.rs",
     "ctl/python/src/arrow.rs",
 ];
 /// Crates whose logic is a function of its arguments.

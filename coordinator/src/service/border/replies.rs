@@ -61,6 +61,7 @@ pub(in crate::service) fn confine(state: &ClusterState, scope: &Scope, reply: &m
         AdminReply::Topics(TopicAnswer::Log(found)) => found.iter_mut().for_each(|found| localize_topic(&mut found.0)),
         AdminReply::Security(answer) => confine_security(scope, answer),
         AdminReply::Failed(_)
+        | AdminReply::Connectors(_)
         | AdminReply::Tables(TableAnswer::Accepted(_))
         | AdminReply::Topics(TopicAnswer::Applied(_) | TopicAnswer::Accepted(_)) => {}
     }

@@ -83,6 +83,8 @@ pub(super) fn admit(scope: &Scope, request: &mut AdminRequest) -> Admitted {
         tables,
         topics,
         security,
+        // They are served within the scope.
+        connectors: _,
         tenant: _,
     } = request;
     if move_to.is_some() {

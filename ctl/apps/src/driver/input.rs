@@ -162,6 +162,7 @@ impl Table {
             }
             Form::JsonLines => "JSON Lines".to_owned(),
             Form::Parquet => "Parquet".to_owned(),
+            Form::Avro => "Avro".to_owned(),
         };
         let causes = self.skipped.iter();
         skipped.extend(causes.map(|(cause, (rows, first))| format!("{} {cause}, from {first}", count(*rows, "row"))));

@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 
 use clap::{Args, Subcommand};
 use ringfleet_connect::{Connector, Options, State, Status};
+use ringfleet_proto::control::connectors::{self, ConnectorReport};
 use serde_json::json;
 
-use crate::app::App;
+use crate::app::{App, Cluster, call_error};
 use crate::error::{CtlError, CtlResult};
-use crate::out::{self, Table, thousands};
+use crate::out::{self, Table, escape_controls, thousands};
 use crate::settings::asked_to_stop;
 use crate::{document, http, node_store};
 
@@ -19,7 +20,7 @@ pub enum ConnectorVerb {
     Run(RunArgs),
     /// Check manifests, without contacting anything.
     Check(FileArgs),
-    /// Show the state and lag of the connectors of a process.
+    /// Show the state and lag of connectors.
     Status(StatusArgs),
 }
 
@@ -47,10 +48,10 @@ pub struct RunArgs {
 /// Arguments of `connector status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    /// The --http address of `connector run`.
+    /// The --http address of one `connector run` [default: all that report to the cluster].
     #[arg(value_name = "HOST:PORT")]
-    address: String,
-    /// Exit with 1 if a connector is starting or retrying.
+    address: Option<String>,
+    /// Exit with 1 if a connector is starting, retrying, failed or silent.
     #[arg(long)]
     check: bool,
 }
@@ -107,30 +108,49 @@ async fn serve(app: &App, args: &RunArgs) -> CtlResult {
     ringfleet_connect::run(&connectors, &options, listener, Box::pin(asked_to_stop())).await
 }
 
+/// What the tenant's connectors have last told the cluster.
+pub(crate) async fn reports(cluster: &Cluster) -> CtlResult<Vec<ConnectorReport>> {
+    let listed = cluster.client.connectors(connectors::ConnectorVerb::List, cluster.time_left()).await;
+    listed.map_err(|error| call_error("listing connectors", &error))
+}
+
 async fn status(app: &App, args: &StatusArgs) -> CtlResult {
-    let address = args.address.trim_start_matches("http://").trim_end_matches('/');
-    let page = http::get(&app.env, address, "/status", app.global.deadline).await?;
-    let unexpected = |_| CtlError::failed(format!("reading the status at {address}"), "it is not that of a connector");
-    let statuses: Vec<Status> = serde_json::from_str(&page).map_err(unexpected)?;
-    out::print(app.global.output, &statuses, |statuses| {
-        let mut table = Table::new(&["NAME", "ROUTE", "STATE", "LAG", "DELIVERED", "DEAD LETTERS", "REASON"]);
-        for it in statuses {
-            table.row([
-                it.name.clone(),
-                it.route.clone(),
-                it.state.name().to_owned(),
-                it.lag.map_or_else(|| "-".to_owned(), thousands),
-                thousands(it.delivered),
-                thousands(it.dead_letters),
-                it.reason.clone().unwrap_or_default(),
-            ]);
-        }
-        table.render()
-    })?;
-    match statuses.iter().find(|it| args.check && matches!(it.state, State::Starting | State::Retrying)) {
+    let reports = if let Some(address) = &args.address {
+        let address = address.trim_start_matches("http://").trim_end_matches('/');
+        let page = http::get(&app.env, address, "/status", app.global.deadline).await?;
+        let unexpected =
+            |_| CtlError::failed(format!("reading the status at {address}"), "it is not that of a connector");
+        let statuses: Vec<Status> = serde_json::from_str(&page).map_err(unexpected)?;
+        let reports = Vec::from_iter(statuses.iter().map(Status::report));
+        out::print(app.global.output, &statuses, |_| table(&reports))?;
+        reports
+    } else {
+        let reports = reports(&app.cluster()?).await?;
+        out::print(app.global.output, &reports, |reports| table(reports))?;
+        reports
+    };
+    let sound = [State::Running.name(), State::Backpressure.name(), "stopped"];
+    match reports.iter().find(|it| args.check && !sound.contains(&it.state.as_str())) {
         Some(it) => {
-            Err(CtlError::failed(format!("checking connector {}", it.name), format!("it is {}", it.state.name())))
+            let [name, state] = [&it.name, &it.state].map(|text| escape_controls(text));
+            Err(CtlError::failed(format!("checking connector {name}"), format!("it is {state}")))
         }
         None => Ok(()),
     }
+}
+
+fn table(reports: &[ConnectorReport]) -> String {
+    let mut table = Table::new(&["NAME", "ROUTE", "STATE", "LAG", "DELIVERED", "DEAD LETTERS", "REASON"]);
+    for it in reports {
+        table.row([
+            escape_controls(&it.name),
+            escape_controls(&it.route),
+            escape_controls(&it.state),
+            it.lag.map_or_else(|| "-".to_owned(), thousands),
+            thousands(it.delivered),
+            thousands(it.dead_letters),
+            escape_controls(it.reason.as_deref().unwrap_or_default()),
+        ]);
+    }
+    table.render()
 }

@@ -48,6 +48,7 @@ struct Surveyor {
     shards: Arc<Value>,
     dead_letters: Kept,
     tables: Kept,
+    connectors: Kept,
     failures: Failures,
 }
 
@@ -75,6 +76,7 @@ pub(crate) async fn answer(
             Subject::DeadLetters => surveyor.dead_letters(&dead_letters).await,
             Subject::Failures => surveyor.failures().await,
             Subject::Tables => surveyor.tables().await,
+            Subject::Connectors => surveyor.connectors().await,
         };
         // The request may have ended meanwhile.
         let _ = answer.send(reading);
@@ -91,6 +93,7 @@ impl Surveyor {
             shards: Arc::default(),
             dead_letters: None,
             tables: None,
+            connectors: None,
             failures: Failures::default(),
         }
     }
@@ -144,6 +147,16 @@ impl Surveyor {
         self.cluster.deadline = self.cluster.env.now() + READ_TIMEOUT;
         let answer = crate::cmd::table::for_console(&self.cluster).await.map(Arc::new).map_err(|error| error.text);
         self.tables.insert((self.cluster.env.now(), answer)).1.clone()
+    }
+
+    async fn connectors(&mut self) -> Answer {
+        if let Some(answer) = self.recent(&self.connectors, OVERVIEW_AGE_MAX) {
+            return answer;
+        }
+        self.cluster.deadline = self.cluster.env.now() + READ_TIMEOUT;
+        let reports = crate::cmd::connector::reports(&self.cluster).await;
+        let answer = reports.map(|reports| Arc::new(serde_json::json!(reports))).map_err(|error| error.text);
+        self.connectors.insert((self.cluster.env.now(), answer)).1.clone()
     }
 
     async fn dead_letters(&mut self, read: &impl DeadLetters) -> Answer {

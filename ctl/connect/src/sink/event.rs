@@ -53,11 +53,17 @@ impl Event {
         Key::new(self.key_type, self.record.key, self.record.key_text.as_deref().map(str::to_owned))
     }
 
+    pub(super) fn fields(&self) -> Outcome<Value> {
+        let Record { offset, message, .. } = &self.record;
+        self.schema
+            .layout
+            .decode(message)
+            .map_err(|error| Failure::fatal(format_args!("decoding offset {offset}"), error))
+    }
+
     /// As the gateway's event stream has it, with the topic and the offset.
     pub(super) fn to_json(&self, topic: &str) -> Outcome<Value> {
-        let (Record { offset, set, timestamp, message, .. }, key) = (&self.record, self.key());
-        let fields = self.schema.layout.decode(message);
-        let fields = fields.map_err(|error| Failure::fatal(format_args!("decoding offset {offset}"), error))?;
+        let (Record { offset, set, timestamp, .. }, key, fields) = (&self.record, self.key(), self.fields()?);
         Ok(json!({
             "id": self.id,
             "topic": topic,

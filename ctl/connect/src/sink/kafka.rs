@@ -14,9 +14,10 @@ use ringfleet_client::topics::TopicInfo;
 
 use super::Destination;
 use super::event::Event;
+use super::values::Values;
 use crate::failure::{Failure, Outcome};
 use crate::kafka::{Consumer, Producer, Settings};
-use crate::manifest::Kafka;
+use crate::manifest::{Kafka, Sink};
 use crate::run::Context;
 
 /// A transaction ends once its values are this large.
@@ -24,6 +25,7 @@ const TRANSACTION_BYTES: usize = 8 << 20;
 
 pub(super) struct Transactions {
     clients: Arc<Clients>,
+    values: Values,
     stored: u64,
 }
 
@@ -39,22 +41,27 @@ struct Output {
     id: String,
     offset: u64,
     key: String,
-    value: String,
+    value: Vec<u8>,
 }
 
 impl Destination for Transactions {
-    type Spec = Kafka;
+    type Spec = (Kafka, Sink);
     const NAME: &'static str = "Kafka";
 
-    async fn open(context: &Context<'_>, spec: &Kafka, topic: &TopicInfo) -> Outcome<Self> {
-        let settings = Settings::read(context, spec, context.names().sink_group(topic.id))?;
+    async fn open(context: &Context<'_>, (spec, sink): &Self::Spec, topic: &TopicInfo) -> Outcome<Self> {
+        let values = Values::new(context, sink, &spec.topic)?;
+        let settings = Settings::read(context, spec, context.names().sink_group(topic.id)).await?;
         let released = context.names().released().filter(|_| spec.group.is_none());
         let released_group = released.map(|names| names.sink_group(topic.id));
         let (producer, consumer) =
             (settings.producer(&[("transactional.id", settings.group.as_str())])?, settings.consumer()?);
         let clients = Arc::new(Clients { settings, producer, consumer, source: topic.clone() });
         let opening = clients.clone();
-        Ok(Self { stored: context.env.run_blocking(move || opening.resume(released_group.as_deref())).await?, clients })
+        Ok(Self {
+            stored: context.env.run_blocking(move || opening.resume(released_group.as_deref())).await?,
+            clients,
+            values,
+        })
     }
 
     fn stored(&self) -> u64 {
@@ -64,7 +71,7 @@ impl Destination for Transactions {
     async fn write(&mut self, events: &[Event]) -> Outcome<usize> {
         let (mut outputs, mut bytes) = (Vec::new(), 0);
         for event in events {
-            let (key, value) = (event.key(), event.to_json(&self.clients.source.spec.name)?.to_string());
+            let (key, value) = (event.key(), self.values.of(event, &self.clients.source.spec.name).await?);
             bytes += value.len();
             outputs.push(Output {
                 id: event.id.clone(),

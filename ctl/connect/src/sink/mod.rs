@@ -11,6 +11,8 @@ mod kafka;
 #[cfg(feature = "parquet")]
 mod parquet;
 mod subscriber;
+#[cfg(feature = "kafka")]
+mod values;
 #[cfg(feature = "webhook")]
 mod webhook;
 
@@ -54,7 +56,7 @@ trait Destination: Sized {
 pub(crate) async fn run(context: &Context<'_>, spec: &Sink) -> Outcome {
     match &spec.to {
         #[cfg(feature = "kafka")]
-        Target::Kafka(to) => run_into::<kafka::Transactions>(context, spec, to).await,
+        Target::Kafka(to) => run_into::<kafka::Transactions>(context, spec, &((**to).clone(), spec.clone())).await,
         #[cfg(not(feature = "kafka"))]
         Target::Kafka(_) => Err(crate::run::lacks("kafka")),
         #[cfg(feature = "parquet")]

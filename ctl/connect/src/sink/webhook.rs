@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
-use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, Url};
+use reqwest::{Client, Url};
 use ringfleet_client::topics::TopicInfo;
 use ringfleet_config::error::chain;
 use ringfleet_env::Env;
@@ -13,8 +12,8 @@ use super::Destination;
 use super::event::Event;
 use crate::failure::{Failure, Outcome};
 use crate::manifest::Webhook;
-use crate::retry_after;
 use crate::run::Context;
+use crate::{http, retry_after};
 
 const BATCH_DEFAULT: usize = 100;
 /// A request ends once its body is this large.
@@ -38,8 +37,7 @@ impl Destination for Endpoint {
     const NAME: &'static str = "the webhook";
 
     async fn open(context: &Context<'_>, spec: &Webhook, topic: &TopicInfo) -> Outcome<Self> {
-        let url = Url::parse(&spec.url.read()?).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-        let url = url.ok_or_else(|| Failure::fatal("webhook.url", "expected http://HOST/PATH or https://HOST/PATH"))?;
+        let url = http::url("webhook.url", &spec.url)?;
         let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         for (name, setting) in &spec.headers {
             let invalid =
@@ -48,22 +46,8 @@ impl Destination for Endpoint {
             value.set_sensitive(true);
             headers.insert(HeaderName::try_from(name).map_err(|_| invalid())?, value);
         }
-        // Fails only if the program has installed a provider already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        // A redirect would turn the POST into a GET, whose success would lose the batch.
-        let mut builder = Client::builder()
-            .redirect(Policy::none())
-            .user_agent(concat!("ringfleet/", env!("CARGO_PKG_VERSION")))
-            .default_headers(headers)
-            .timeout(spec.timeout.unwrap_or(TIMEOUT_DEFAULT));
-        if let Some(path) = &spec.ca {
-            let attempt = format!("reading {}", path.display());
-            let pem = std::fs::read(path).map_err(|error| Failure::fatal(&attempt, error))?;
-            let roots = Certificate::from_pem_bundle(&pem).ok().filter(|roots| !roots.is_empty());
-            builder =
-                builder.tls_certs_only(roots.ok_or_else(|| Failure::fatal(attempt, "it has no PEM certificate"))?);
-        }
-        let client = builder.build().map_err(|error| Failure::fatal("setting up the webhook", chain(&error)))?;
+        let builder = http::client(spec.ca.as_deref(), spec.timeout.unwrap_or(TIMEOUT_DEFAULT))?;
+        let client = http::build(builder.default_headers(headers))?;
         let batch_max = spec.batch_max.map_or(BATCH_DEFAULT, usize::from);
         Ok(Self { env: context.env.clone(), client, url, topic: topic.spec.name.clone(), batch_max, stored: 0 })
     }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use ringfleet_client::{KeyError, Producer, Record};
 use ringfleet_env::Instant;
-use tokio::sync::mpsc;
 
 use super::dead_letters::{DeadLetters, Letter};
 use super::deliveries::Deliveries;
+use super::history::History;
 use super::position;
-use super::reader::Batch;
+use super::reader::{Batch, Batches, Stop};
 use crate::failure::{Failure, Outcome};
 use crate::run::Context;
 
@@ -26,6 +26,7 @@ const CHUNK_ROWS: usize = 4096;
 pub(super) struct Feed<'a> {
     context: &'a Context<'a>,
     producer: &'a mut Producer,
+    history: &'a mut History,
     kind: u16,
     dead_letters: Option<Arc<DeadLetters>>,
     /// For each partition, the offset below which nothing will be read again.
@@ -40,18 +41,29 @@ pub(super) struct Feed<'a> {
 impl<'a> Feed<'a> {
     pub(super) fn new(
         context: &'a Context<'a>,
-        producer: &'a mut Producer,
+        (producer, history): (&'a mut Producer, &'a mut History),
         kind: u16,
         dead_letters: Option<DeadLetters>,
         durable: &'a RefCell<BTreeMap<u32, i64>>,
         deliveries: &'a mut Deliveries,
     ) -> Self {
         let (dead_letters, now) = (dead_letters.map(Arc::new), context.env.now());
-        Self { context, producer, kind, dead_letters, durable, deliveries, looked: now, acked: (0, now), refused: 0 }
+        Self {
+            context,
+            producer,
+            history,
+            kind,
+            dead_letters,
+            durable,
+            deliveries,
+            looked: now,
+            acked: (0, now),
+            refused: 0,
+        }
     }
 
     /// Returns `Ok` only when the process stops.
-    pub(super) async fn run(mut self, mut batches: mpsc::Receiver<Outcome<Batch>>) -> Outcome {
+    pub(super) async fn run(mut self, mut batches: Batches) -> Result<(), Stop> {
         let context = self.context;
         let ended = loop {
             let received = tokio::select! {
@@ -62,7 +74,7 @@ impl<'a> Feed<'a> {
             match received {
                 Ok(Some(Ok(batch))) => self.pass(batch).await?,
                 Ok(Some(Err(failure))) => break Err(failure),
-                Ok(None) => break Err(Failure::Fatal("the thread that reads Kafka has crashed".to_owned())),
+                Ok(None) => break Err(Failure::Fatal("no thread reads Kafka".to_owned()).into()),
                 Err(_) => {}
             }
             self.look()?;
@@ -72,6 +84,7 @@ impl<'a> Feed<'a> {
     }
 
     async fn pass(&mut self, mut batch: Batch) -> Outcome {
+        self.history.raise(self.context, &batch.epochs).await?;
         self.bury(std::mem::take(&mut batch.letters)).await?;
         let texts: Vec<&str> = batch.rows.texts().collect();
         let rows = batch.rows.iter().zip(&batch.origins);

@@ -1,69 +1,130 @@
-//! Asks Kafka for the extent of the partitions. It has its own connections, so it works while the reader waits.
+//! Asks Kafka which topic it has and how far its partitions reach. It has its own connections, so it works while the readers wait.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rdkafka::Offset;
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
+use super::history::Identity;
 use super::reader::offset_list;
 use crate::failure::{Failure, Outcome};
-use crate::kafka::{Consumer, Settings};
+use crate::kafka::{Consumer, Settings, native};
+use crate::run::Context;
 
-/// The offsets that each partition holds.
-pub(super) type Extents = BTreeMap<u32, Range<i64>>;
+/// The offsets that a partition holds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Extent {
+    pub start: i64,
+    /// The first of an open transaction, or else the end. Nothing from here on is delivered yet.
+    pub stable: i64,
+    pub end: i64,
+}
+
+pub(super) struct Survey {
+    pub identity: Identity,
+    /// `None` for a partition whose leader is missing or does not answer.
+    pub extents: BTreeMap<u32, Option<Extent>>,
+}
+
+impl Survey {
+    /// Names the partitions that cannot be read.
+    pub(super) fn outage(&self) -> Option<String> {
+        let mut away = self.extents.iter().filter(|(_, extent)| extent.is_none());
+        let (first, _) = away.next()?;
+        Some(match away.count() {
+            0 => format!("partition {first} has no leader that answers"),
+            more => format!("partition {first} and {more} more have no leader that answers"),
+        })
+    }
+}
 
 pub(super) struct Probe {
     settings: Arc<Settings>,
     consumer: Consumer,
+    /// Only such a consumer learns what lies behind an open transaction.
+    uncommitted: Consumer,
     partitions: Option<BTreeSet<u16>>,
 }
 
 impl Probe {
     pub(super) fn new(settings: &Arc<Settings>, partitions: Option<BTreeSet<u16>>) -> Outcome<Self> {
-        Ok(Self { settings: settings.clone(), consumer: settings.consumer()?, partitions })
+        let (consumer, uncommitted) = (settings.consumer()?, settings.uncommitted_consumer()?);
+        Ok(Self { settings: settings.clone(), consumer, uncommitted, partitions })
     }
 
-    pub(super) fn extents(&self) -> Outcome<Extents> {
+    pub(super) async fn look(self: &Arc<Self>, context: &Context<'_>) -> Outcome<Survey> {
+        let probe = self.clone();
+        context.env.run_blocking(move || probe.survey()).await
+    }
+
+    /// Fails unless some partition can be read.
+    fn survey(&self) -> Outcome<Survey> {
         let (topic, timeout) = (&self.settings.topic, self.settings.timeout);
         let attempt = format!("looking up Kafka topic {topic}");
-        self.consumer.handle_events();
-        let metadata = self.consumer.fetch_metadata(Some(topic), timeout);
-        let metadata = metadata.map_err(|error| self.consumer.failure(&attempt, error))?;
+        [&self.consumer, &self.uncommitted].into_iter().for_each(Consumer::handle_events);
+        let fetch = |client: &Consumer| {
+            client.fetch_metadata(Some(topic), timeout).map_err(|error| client.failure(&attempt, error))
+        };
+        // A client that has once seen a partition without a leader does not look again by itself.
+        let (metadata, _) = (fetch(&self.consumer)?, fetch(&self.uncommitted)?);
         let found = metadata.topics().first().ok_or_else(|| Failure::transient(&attempt, "it does not exist"))?;
         if let Some(error) = found.error() {
             return Err(Failure::transient(attempt, RDKafkaErrorCode::from(error)));
         }
-        let count = found.partitions().len() as u32;
-        let partitions: Vec<u32> = match &self.partitions {
-            Some(chosen) => chosen.iter().map(|&partition| partition.into()).collect(),
-            None => (0..count).collect(),
-        };
-        if let Some(absent) = partitions.iter().find(|partition| **partition >= count) {
-            return Err(Failure::transient(attempt, format_args!("it has no partition {absent}")));
+        let mut leaders = BTreeMap::from_iter(found.partitions().iter().map(|it| (it.id() as u32, it.leader())));
+        if let Some(chosen) = &self.partitions {
+            if let Some(absent) = chosen.iter().find(|partition| !leaders.contains_key(&(**partition).into())) {
+                return Err(Failure::transient(attempt, format_args!("it has no partition {absent}")));
+            }
+            leaders.retain(|partition, _| u16::try_from(*partition).is_ok_and(|it| chosen.contains(&it)));
         }
-        let offsets = |edge| self.offsets(&partitions, edge, timeout).map_err(|it| self.consumer.failure(&attempt, it));
-        let (starts, ends) = (offsets(Offset::Beginning)?, offsets(Offset::End)?);
-        Ok(starts
-            .into_iter()
-            .zip(ends.into_values())
-            .map(|((partition, start), end)| (partition, start..end))
-            .collect())
+        let known = self.extents_by_leader(&leaders).map_err(|error| self.consumer.failure(&attempt, error))?;
+        let broker = known.keys().next().and_then(|partition| leaders.get(partition));
+        let broker = broker.ok_or_else(|| Failure::transient(&attempt, "none of its partitions has a leader"))?;
+        let topic_id = native::topic_id(self.consumer.client(), (topic, *broker), timeout);
+        let topic_id = topic_id.map_err(|error| self.consumer.failure(&attempt, error))?;
+        let cluster_id = self.consumer.client().fetch_cluster_id(timeout);
+        let cluster_id = cluster_id.ok_or_else(|| Failure::transient(&attempt, "the brokers name no cluster ID"))?;
+        let extents = leaders.keys().map(|partition| (*partition, known.get(partition).copied())).collect();
+        Ok(Survey { identity: Identity::new(&cluster_id, topic_id), extents })
     }
 
-    /// One request for each broker, however many partitions it leads.
-    fn offsets(&self, partitions: &[u32], edge: Offset, timeout: Duration) -> Result<BTreeMap<u32, i64>, KafkaError> {
+    /// All leaders at once, or after a failure each alone, so that one does not hide the others.
+    fn extents_by_leader(&self, leaders: &BTreeMap<u32, i32>) -> Result<BTreeMap<u32, Extent>, KafkaError> {
+        let brokers = BTreeSet::from_iter(leaders.values().filter(|leader| **leader >= 0));
+        let led = |by: &dyn Fn(i32) -> bool| Vec::from_iter(leaders.iter().filter(|it| by(*it.1)).map(|it| *it.0));
+        self.extents(&led(&|leader| leader >= 0)).or_else(|error| {
+            let alone =
+                brokers.iter().filter(|_| brokers.len() > 1).map(|it| self.extents(&led(&|leader| leader == **it)));
+            Some(BTreeMap::from_iter(alone.flatten().flatten())).filter(|known| !known.is_empty()).ok_or(error)
+        })
+    }
+
+    fn extents(&self, partitions: &[u32]) -> Result<BTreeMap<u32, Extent>, KafkaError> {
+        if partitions.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let starts = self.offsets(&self.consumer, partitions, Offset::Beginning)?;
+        let stables = self.offsets(&self.consumer, partitions, Offset::End)?;
+        let ends = self.offsets(&self.uncommitted, partitions, Offset::End)?;
+        let extent = |(at, partition): (usize, &u32)| {
+            (*partition, Extent { start: starts[at], stable: stables[at], end: ends[at] })
+        };
+        Ok(partitions.iter().enumerate().map(extent).collect())
+    }
+
+    /// One request for each broker, however many partitions it leads. The answer has an item for each, in their order.
+    fn offsets(&self, consumer: &Consumer, partitions: &[u32], edge: Offset) -> Result<Vec<i64>, KafkaError> {
         let asked = offset_list(&self.settings.topic, partitions.iter().map(|&partition| (partition, edge)))?;
-        let mut offsets = BTreeMap::new();
-        for item in self.consumer.offsets_for_times(asked, timeout)?.elements() {
+        let mut offsets = Vec::new();
+        for item in consumer.offsets_for_times(asked, self.settings.timeout)?.elements() {
             item.error()?;
             let Offset::Offset(offset) = item.offset() else {
                 return Err(KafkaError::OffsetFetch(RDKafkaErrorCode::OffsetNotAvailable));
             };
-            offsets.insert(item.partition() as u32, offset);
+            offsets.push(offset);
         }
         Ok(offsets)
     }

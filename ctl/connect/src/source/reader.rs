@@ -1,27 +1,30 @@
-//! The thread that polls Kafka and decodes its records into batches.
+//! The threads that poll Kafka and decode its records into batches. Each has its own consumer and its share of the partitions.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{Message, Offset, TopicPartitionList};
+use ringfleet_env::Instant;
 use ringfleet_records::Rows;
 use tokio::sync::mpsc;
 
 use super::dead_letters::Letter;
-use super::decode::Decoder;
+use super::decode::{Decoder, Refusal};
 use super::position::{self, OFFSET_MAX};
+use super::resume::Resume;
 use crate::failure::{Failure, Outcome};
-use crate::kafka::{Consumer, Settings};
+use crate::kafka::{Consumer, Settings, native};
 
 /// A batch ends after so many rows or records, or bytes of values, or when no further record is at hand.
 const BATCH_ROWS: usize = 4096;
 const BATCH_BYTES: usize = 4 << 20;
-/// Batches that wait to be sent. At the bound the thread waits, and so do librdkafka's fetches once its queue is full.
+/// Batches that wait to be sent. At the bound the threads wait, and so do librdkafka's fetches once its queues are full.
 const QUEUED_BATCHES_MAX: usize = 4;
-/// How soon an idle thread notices that nobody takes its batches.
+/// How soon an idle thread notices that nobody takes its batches, and how often any thread looks for markers.
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -31,50 +34,82 @@ pub(super) struct Batch {
     pub origins: Vec<(u32, u64)>,
     /// For the partitions that have moved, the offset after this batch.
     pub next: BTreeMap<u32, i64>,
+    /// For those, the highest leader epoch in it.
+    pub epochs: BTreeMap<u32, u32>,
     pub letters: Vec<Letter>,
     pub tombstones: u64,
     records: usize,
     bytes: usize,
 }
 
-struct Reader {
-    consumer: Consumer,
-    decoder: Decoder,
-    topic: String,
-    has_dead_letters: bool,
-    /// Where the batches so far end.
-    next: BTreeMap<u32, i64>,
+impl Batch {
+    fn reach(&mut self, Run { partition, next, epoch }: Run) {
+        self.next.insert(partition, next);
+        self.epochs.extend(epoch.map(|epoch| (partition, epoch)));
+    }
 }
 
-/// Reads from these offsets until the receiver is dropped. A failure comes after the records before it.
-pub(super) fn start(
-    settings: &Settings,
+/// The end of consecutive records of one partition and leader epoch.
+#[derive(Clone, Copy)]
+struct Run {
+    partition: u32,
+    next: i64,
+    epoch: Option<u32>,
+}
+
+/// Why a thread has stopped reading.
+pub(super) enum Stop {
+    Failed(Failure),
+    /// A partition's log does not continue what was read of it. With where the thread was in each of its partitions.
+    Diverged {
+        cause: String,
+        offsets: BTreeMap<u32, i64>,
+    },
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+pub(super) type Batches = mpsc::Receiver<Result<Batch, Stop>>;
+
+struct Reader {
+    settings: Arc<Settings>,
+    consumer: Consumer,
     decoder: Decoder,
-    starts: &BTreeMap<u32, i64>,
     has_dead_letters: bool,
-) -> Outcome<mpsc::Receiver<Outcome<Batch>>> {
-    let (consumer, topic) = (settings.consumer()?, settings.topic.clone());
-    let assigned = offset_list(&topic, starts.iter().map(|(&partition, &start)| (partition, Offset::Offset(start))));
-    let assigned = assigned.and_then(|list| consumer.assign(&list));
-    assigned.map_err(|error| consumer.failure("assigning the partitions", error))?;
-    let mut reader = Reader { consumer, decoder, topic, has_dead_letters, next: starts.clone() };
-    let (queue, batches) = mpsc::channel(QUEUED_BATCHES_MAX);
-    let read = move || {
-        while !queue.is_closed() {
-            let mut batch = Batch::default();
-            let filled = reader.fill(&mut batch);
-            reader.next.extend(&batch.next);
-            if !batch.next.is_empty() {
-                let _ = queue.blocking_send(Ok(batch));
+    resumed: BTreeMap<u32, Resume>,
+    /// Where the batches so far end.
+    next: BTreeMap<u32, i64>,
+    markers_passed: Instant,
+}
+
+/// Reads with a thread for each decoder, until the receiver is dropped. A thread's failure comes after its records before it.
+pub(super) fn start(
+    settings: &Arc<Settings>,
+    decoders: Vec<Decoder>,
+    resumed: &BTreeMap<u32, Resume>,
+    has_dead_letters: bool,
+) -> Outcome<Batches> {
+    let ((queue, batches), threads) = (mpsc::channel(QUEUED_BATCHES_MAX), decoders.len());
+    for (number, decoder) in decoders.into_iter().enumerate() {
+        let resumed = BTreeMap::from_iter(resumed.iter().skip(number).step_by(threads).map(|(at, it)| (*at, *it)));
+        let next = resumed.iter().filter_map(|(partition, it)| Some((*partition, it.offset?))).collect();
+        let (consumer, markers_passed, queue) = (settings.reader(threads)?, settings.env.now(), queue.clone());
+        let mut reader =
+            Reader { settings: settings.clone(), consumer, decoder, has_dead_letters, resumed, next, markers_passed };
+        let read = move || {
+            let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| reader.run(&queue)));
+            let crashed = |_| Err(Failure::Fatal("a thread that reads Kafka has crashed".to_owned()).into());
+            if let Err(stop) = ended.unwrap_or_else(crashed) {
+                let _ = queue.blocking_send(Err(stop));
             }
-            if let Err(failure) = filled {
-                let _ = queue.blocking_send(Err(failure));
-                return;
-            }
-        }
-    };
-    let spawned = std::thread::Builder::new().name("kafka-reader".to_owned()).spawn(read);
-    spawned.map_err(|error| Failure::transient("starting a thread", error))?;
+        };
+        let spawned = std::thread::Builder::new().name("kafka-reader".to_owned()).spawn(read);
+        spawned.map_err(|error| Failure::transient("starting a thread", error))?;
+    }
     Ok(batches)
 }
 
@@ -90,69 +125,130 @@ pub(super) fn offset_list(
 }
 
 impl Reader {
-    fn fill(&self, batch: &mut Batch) -> Outcome {
+    fn run(&mut self, queue: &mpsc::Sender<Result<Batch, Stop>>) -> Result<(), Stop> {
+        self.assign().map_err(|error| self.consumer.context().failure("assigning the partitions", error))?;
+        while !queue.is_closed() {
+            let (mut batch, mut run) = (Batch::default(), None);
+            let filled = self.fill(&mut batch, &mut run);
+            run.into_iter().for_each(|run| batch.reach(run));
+            self.next.extend(&batch.next);
+            // After a failure the consumer is past a record that no batch has.
+            if filled.is_ok() && self.settings.env.now() - self.markers_passed >= POLL {
+                self.pass_markers(&mut batch);
+            }
+            if !batch.next.is_empty() {
+                let _ = queue.blocking_send(Ok(batch));
+            }
+            filled.map_err(|stop| match stop {
+                Stop::Diverged { cause, .. } => Stop::Diverged { cause, offsets: self.next.clone() },
+                failed => failed,
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Only after a seek does librdkafka ask the leader whether its log has the offset in that epoch (KIP-320).
+    fn assign(&self) -> Result<(), KafkaError> {
+        let Settings { env, topic, timeout, .. } = &*self.settings;
+        let starts = self.resumed.iter().map(|(at, it)| (*at, it.offset.map_or(Offset::Beginning, Offset::Offset)));
+        self.consumer.assign(&offset_list(topic, starts)?)?;
+        let checked = Vec::from_iter(self.resumed.iter().filter_map(|(at, it)| Some((*at, it.offset?, it.read?.1))));
+        let deadline = env.now() + *timeout;
+        while !checked.is_empty() {
+            let mut list = offset_list(topic, checked.iter().map(|(at, offset, _)| (*at, Offset::Offset(*offset))))?;
+            checked.iter().enumerate().for_each(|(at, (.., epoch))| native::set_item_epoch(&mut list, at, *epoch));
+            match self.consumer.seek_partitions(list, *timeout)?.elements().iter().try_for_each(|item| item.error()) {
+                // The assignment takes effect on another thread, which tells nobody.
+                Err(_) if env.now() < deadline => std::thread::park_timeout(Duration::from_millis(5)),
+                sought => return sought,
+            }
+        }
+        Ok(())
+    }
+
+    fn fill(&mut self, batch: &mut Batch, run: &mut Option<Run>) -> Result<(), Stop> {
+        let topic = &self.settings.topic;
         while batch.rows.len().max(batch.records) < BATCH_ROWS && batch.bytes < BATCH_BYTES {
-            match self.consumer.poll(if batch.records == 0 { POLL } else { Duration::ZERO }) {
-                Some(Ok(record)) => self.add(&record, batch)?,
+            let record = match self.consumer.poll(if batch.records == 0 { POLL } else { Duration::ZERO }) {
+                Some(Ok(record)) => record,
                 Some(Err(KafkaError::MessageConsumption(code))) if is_handled_by_library(code) => break,
+                Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::AutoOffsetReset))) => {
+                    return Err(Stop::Diverged {
+                        cause: self.consumer.context().last_error(),
+                        offsets: BTreeMap::new(),
+                    });
+                }
                 Some(Err(error)) => {
                     return Err(self
                         .consumer
                         .context()
-                        .failure(format_args!("reading Kafka topic {}", self.topic), error));
-                }
-                None if batch.records == 0 => {
-                    self.pass_markers(batch);
-                    break;
+                        .failure(format_args!("reading Kafka topic {topic}"), error)
+                        .into());
                 }
                 None => break,
+            };
+            let (partition, offset, epoch) =
+                (record.partition() as u32, record.offset(), native::leader_epoch(&record));
+            if let Some(ended) = run.take_if(|run| (run.partition, run.epoch) != (partition, epoch)) {
+                batch.reach(ended);
             }
+            let read = run.is_none().then(|| self.resumed.get(&partition)?.read).flatten();
+            if read.is_some_and(|(end, highest)| offset < end && epoch > Some(highest)) {
+                let cause =
+                    format!("offset {offset} of partition {partition} was written after the set had read past it");
+                return Err(Stop::Diverged { cause, offsets: BTreeMap::new() });
+            }
+            add(&mut self.decoder, self.has_dead_letters, &record, batch)?;
+            *run = Some(Run { partition, next: offset + 1, epoch });
         }
         Ok(())
     }
 
-    fn add(&self, record: &BorrowedMessage<'_>, batch: &mut Batch) -> Outcome {
-        let (partition, offset) = (record.partition() as u32, record.offset());
-        let fatal = |cause: &str| {
-            Failure::fatal(
-                format_args!("reading offset {offset} of Kafka topic {}, partition {partition}", self.topic),
-                cause,
-            )
-        };
-        if offset > OFFSET_MAX {
-            return Err(fatal(&format!("offsets above {OFFSET_MAX} are not supported")));
-        }
-        let first = batch.rows.len();
-        match record.payload().map(|value| self.decoder.decode(record.key(), value, &mut batch.rows)) {
-            Some(Ok(())) => {
-                batch.origins.extend((0..batch.rows.len() - first).map(|row| (partition, position::of(offset, row))))
-            }
-            Some(Err(error)) if self.has_dead_letters => {
-                batch.letters.push(Letter { partition, offset, error, record: Some(record.detach()) });
-            }
-            Some(Err(error)) => {
-                return Err(fatal(&format!("{error} (set dead_letter_topic to go on past such records)")));
-            }
-            None => batch.tombstones += 1,
-        }
-        batch.next.insert(partition, offset + 1);
-        batch.records += 1;
-        batch.bytes += record.payload_len();
-        Ok(())
-    }
-
-    /// The markers of transactions take offsets and are not delivered. The lag would never reach zero behind one.
-    fn pass_markers(&self, batch: &mut Batch) {
+    /// The markers of transactions take offsets and are not delivered. A partition that stayed behind one would have lag, and would
+    /// seem to have lost a record when the marker expires.
+    fn pass_markers(&mut self, batch: &mut Batch) {
+        self.markers_passed = self.settings.env.now();
         let Ok(positions) = self.consumer.position() else { return };
-        for item in positions.elements() {
+        for (at, item) in positions.elements().iter().enumerate() {
             let partition = item.partition() as u32;
             if let Offset::Offset(next @ ..=OFFSET_MAX) = item.offset()
-                && self.next.get(&partition).is_some_and(|known| *known < next)
+                && self.next.get(&partition).is_none_or(|known| *known < next)
             {
-                batch.next.insert(partition, next);
+                self.next.insert(partition, next);
+                batch.reach(Run { partition, next, epoch: native::item_epoch(&positions, at) });
             }
         }
     }
+}
+
+fn add(decoder: &mut Decoder, has_dead_letters: bool, record: &BorrowedMessage<'_>, batch: &mut Batch) -> Outcome {
+    let (partition, offset) = (record.partition() as u32, record.offset());
+    let fatal = |cause: &str| {
+        Failure::fatal(
+            format_args!("reading offset {offset} of Kafka topic {}, partition {partition}", record.topic()),
+            cause,
+        )
+    };
+    if offset > OFFSET_MAX {
+        return Err(fatal(&format!("offsets above {OFFSET_MAX} are not supported")));
+    }
+    let first = batch.rows.len();
+    match record.payload().map(|value| decoder.decode(record.key(), value, &mut batch.rows)) {
+        Some(Ok(())) => {
+            batch.origins.extend((0..batch.rows.len() - first).map(|row| (partition, position::of(offset, row))))
+        }
+        Some(Err(Refusal::Stop(failure))) => return Err(failure),
+        Some(Err(Refusal::Bad(error))) if has_dead_letters => {
+            batch.letters.push(Letter { partition, offset, error, record: Some(record.detach()) });
+        }
+        Some(Err(Refusal::Bad(error))) => {
+            return Err(fatal(&format!("{error} (set dead_letter_topic to go on past such records)")));
+        }
+        None => batch.tombstones += 1,
+    }
+    batch.records += 1;
+    batch.bytes += record.payload_len();
+    Ok(())
 }
 
 /// librdkafka replaces a lost connection by itself. Once it has lost all, a new client is surer to recover.

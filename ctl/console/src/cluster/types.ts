@@ -120,3 +120,14 @@ export interface SharedTable {
   problems: string[];
   versions: { version: number; states: string[]; rows: number | null; bytes: number; time_ms: number; digest: string; note: string }[];
 }
+
+export interface Connector {
+  name: string;
+  route: string;
+  state: string;
+  reason: string | null;
+  lag: number | null;
+  delivered: number;
+  dead_letters: number;
+  age_ms: number;
+}

@@ -10,7 +10,6 @@ use arrow_array::{
 };
 use arrow_buffer::{ArrowNativeType, BooleanBuffer, NullBuffer, ScalarBuffer, i256};
 use arrow_schema::{DataType, Field, Fields, Schema, TimeUnit};
-use serde_json::Value;
 
 use super::numbers::Numbers;
 use super::periods;
@@ -19,6 +18,7 @@ use crate::error::{Error, ErrorKind};
 use crate::names;
 use crate::read::Column;
 use crate::rows::Row;
+use crate::typed::{binary, decimal, uuid};
 
 /// The names of extension types.
 pub(crate) const UUID: &str = "arrow.uuid";
@@ -183,30 +183,6 @@ fn nanos_per(unit: TimeUnit) -> i128 {
     }
 }
 
-/// `19.99` for the digits 1999 with a scale of 2.
-fn decimal(digits: impl ToString, scale: i8) -> Cell<'static> {
-    let (text, places) = (digits.to_string(), usize::from(scale.unsigned_abs()));
-    let (sign, digits) = text.split_at(usize::from(text.starts_with('-')));
-    Cell::Decimal(Cow::Owned(if scale > 0 {
-        let digits = format!("{digits:0>width$}", width = places + 1);
-        let (whole, fraction) = digits.split_at(digits.len() - places);
-        format!("{sign}{whole}.{fraction}")
-    } else {
-        format!("{text}{}", "0".repeat(if digits == "0" { 0 } else { places }))
-    }))
-}
-
-/// Many writers store text without saying so. A NUL reveals packed numbers that happen to be valid UTF-8.
-fn binary(bytes: &[u8]) -> Cell<'_> {
-    str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')).map_or(Cell::Binary, |text| Cell::Text(text.into()))
-}
-
-/// In lower case with hyphens, as databases print it.
-fn uuid(bytes: &[u8]) -> Cell<'static> {
-    let hex = format!("{:032x}", bytes.iter().fold(0_u128, |all, byte| all << 8 | u128::from(*byte)));
-    Cell::Text([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-").into())
-}
-
 impl Cells {
     fn of(array: &ArrayRef, field: &Field) -> Result<Self, Error> {
         let inner = |array: &ArrayRef, field: &Field| Self::of(array, field).map(Box::new);
@@ -309,27 +285,12 @@ impl Cells {
             Values::Utf8View(values) => Cell::Text(Cow::Borrowed(values.value(at))),
             Values::Dictionary(keys, values) => values.get(keys[at]),
             Values::List(offsets, items) => {
-                Cell::Nested(Cow::Owned((offsets[at]..offsets[at + 1]).map(|at| items.json(at)).collect()))
+                Cell::Nested(Cow::Owned((offsets[at]..offsets[at + 1]).map(|at| items.get(at).into_json()).collect()))
             }
-            Values::Struct(members) => {
-                Cell::Nested(Cow::Owned(members.iter().map(|(name, cells)| (name.clone(), cells.json(at))).collect()))
-            }
+            Values::Struct(members) => Cell::Nested(Cow::Owned(
+                members.iter().map(|(name, cells)| (name.clone(), cells.get(at).into_json())).collect(),
+            )),
             _ => Cell::Null,
-        }
-    }
-
-    /// An element of a list.
-    fn json(&self, at: usize) -> Value {
-        match self.get(at) {
-            Cell::Null => Value::Null,
-            Cell::Bool(value) => Value::Bool(value),
-            Cell::Int(value) => i64::try_from(value).map_or_else(|_| value.to_string().into(), Value::from),
-            Cell::Float(value) if value.is_finite() => value.into(),
-            Cell::Float(value) => value.to_string().into(),
-            Cell::Text(text) | Cell::Decimal(text) => Value::String(text.into_owned()),
-            Cell::Nested(value) => value.into_owned(),
-            // No field takes an object of this shape, so the error shows what it was.
-            other @ (Cell::Nanos(_) | Cell::Binary) => serde_json::json!({ "unsupported in a list": other.shown() }),
         }
     }
 }

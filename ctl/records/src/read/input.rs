@@ -16,7 +16,7 @@ use super::whole_lines::WholeLines;
 use crate::Format;
 use crate::error::{Error, ErrorKind, excerpt};
 
-type Stream = Box<dyn Read + Send>;
+pub(super) type Stream = Box<dyn Read + Send>;
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// How far the declaration of an XML file is read.
@@ -26,6 +26,7 @@ const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
 /// The skippable frame with which `pzstd` starts.
 const ZSTD_SKIPPABLE: &[u8] = b"\x50\x2a\x4d\x18";
 const PARQUET: &[u8] = b"PAR1";
+const AVRO: &[u8] = b"Obj\x01";
 /// Signatures of files that users may expect to work, and what to do instead.
 const UNSUPPORTED: [(&[u8], &str); 5] = [
     (b"PK\x03\x04", "it is a ZIP archive or a spreadsheet; save it as CSV"),
@@ -67,6 +68,8 @@ pub(super) enum Content {
     JsonLines(Lines),
     #[cfg(feature = "parquet")]
     Parquet(File),
+    #[cfg(feature = "avro")]
+    Avro(Stream),
 }
 
 impl Input {
@@ -120,6 +123,12 @@ impl Input {
             return Ok(Content::Parquet(self.file.filter(|_| !is_compressed).map_or_else(|| spool(stream), Ok)?));
             #[cfg(not(feature = "parquet"))]
             return Err(Error::new(ErrorKind::Format, "this build lacks the `parquet` feature"));
+        }
+        if head == AVRO {
+            #[cfg(feature = "avro")]
+            return Ok(Content::Avro(stream));
+            #[cfg(not(feature = "avro"))]
+            return Err(Error::new(ErrorKind::Format, "it is an Avro file, and this build lacks the `avro` feature"));
         }
         let mut text = decode(stream, options)?;
         if options.whole_lines {

@@ -1,7 +1,8 @@
 //! One JSON object per line.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::lines::Lines;
@@ -9,14 +10,20 @@ use super::{Column, Form, Need, Place, Table, not_utf8};
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind, excerpt};
 use crate::rows::Row;
+use crate::scan::Scanner;
 use crate::{json, names};
 
 pub(super) struct JsonLines {
     lines: Lines,
-    line: Vec<u8>,
+    /// The current line.
+    line: String,
+    /// The buffer of the next.
+    spare: Vec<u8>,
     columns: Vec<Column>,
     number: u64,
-    object: Map<String, Value>,
+    scanner: Scanner,
+    /// The row, unless the scanner has it.
+    object: Option<Map<String, Value>>,
     /// Lines that were read in search of a column, with their numbers.
     ahead: VecDeque<(u64, Vec<u8>)>,
     /// The positions of the columns with a default that no row has had so far.
@@ -29,10 +36,12 @@ impl JsonLines {
         let has_default = |at: &usize| matches!(columns[*at].need, Need::Named | Need::Defaulted);
         let mut table = Self {
             lines,
-            line: Vec::new(),
+            line: String::new(),
+            spare: Vec::new(),
             columns: columns.to_vec(),
             number: 0,
-            object: Map::new(),
+            scanner: Scanner::new(columns),
+            object: Some(Map::new()),
             ahead: VecDeque::new(),
             unseen: (0..columns.len()).filter(has_default).collect(),
             warnings: Vec::new(),
@@ -60,7 +69,7 @@ impl JsonLines {
                 let members: Vec<&String> = object.keys().collect();
                 doubts.extend(self.unseen.iter().filter_map(|at| Some((*at, self.doubt(*at, &members)?))));
             }
-            doubts.retain(|(at, _)| matches!(self.current().find(&object, &self.columns[*at].name), Ok(None)));
+            doubts.retain(|(at, _)| matches!(self.tree(&object).find(&object, &self.columns[*at].name), Ok(None)));
             if doubts.is_empty() {
                 break;
             }
@@ -80,7 +89,11 @@ impl JsonLines {
 
     fn note_seen(&mut self) -> Result<(), Error> {
         for at in (0..self.unseen.len()).rev() {
-            if self.current().find(&self.object, &self.columns[self.unseen[at]].name)?.is_some() {
+            let is_seen = match &self.object {
+                Some(object) => self.tree(object).find(object, &self.columns[self.unseen[at]].name)?.is_some(),
+                None => self.scanner.has(self.unseen[at]),
+            };
+            if is_seen {
                 self.unseen.remove(at);
             }
         }
@@ -88,13 +101,13 @@ impl JsonLines {
     }
 
     fn warn_of_unseen(&mut self) {
-        let members: Vec<&String> = self.object.keys().collect();
+        let members = Vec::from_iter(self.names().into_iter().map(str::to_owned));
         let unseen = self.unseen.drain(..).filter(|_| !members.is_empty());
         self.warnings.extend(unseen.map(|at| names::defaulted(&self.columns[at], &members)));
     }
 
-    fn current(&self) -> JsonObject<'_> {
-        JsonObject { object: &self.object, text: &self.line, columns: &self.columns }
+    fn tree<'a>(&'a self, object: &'a Map<String, Value>) -> JsonObject<'a> {
+        JsonObject { object, text: self.line.as_bytes(), columns: &self.columns }
     }
 }
 
@@ -173,27 +186,36 @@ impl Row for JsonObject<'_> {
 
 impl Row for JsonLines {
     fn cell(&self, column: usize) -> Result<Cell<'_>, Error> {
-        self.current().value(column)
+        self.object
+            .as_ref()
+            .map_or_else(|| self.scanner.row(&self.line).value(column), |it| self.tree(it).value(column))
     }
 
     fn key_cell(&self, column: usize) -> Result<Cell<'_>, Error> {
-        self.current().key(column)
+        self.object.as_ref().map_or_else(|| self.scanner.row(&self.line).key(column), |it| self.tree(it).key(column))
     }
 }
 
 impl Table for JsonLines {
     fn advance(&mut self) -> Result<bool, Error> {
         if let Some(line) = self.ahead.pop_front() {
-            (self.number, self.line) = line;
+            (self.number, self.spare) = line;
         } else {
-            let has_line = self.lines.read(&mut self.line);
+            let has_line = self.lines.read(&mut self.spare);
             self.number = self.lines.number;
             if !has_line? {
                 self.warn_of_unseen();
                 return Ok(false);
             }
         }
-        let text = str::from_utf8(&self.line).map_err(|_| not_utf8())?.trim();
+        let line = String::from_utf8(std::mem::take(&mut self.spare)).map_err(|_| not_utf8())?;
+        let before = std::mem::replace(&mut self.line, line);
+        (self.spare, self.object) = (before.into_bytes(), None);
+        if self.scanner.scan(&self.line) {
+            return self.note_seen().map(|()| true);
+        }
+        let text = self.line.trim();
+        self.object = Some(Map::new());
         if text.starts_with('[') || text == "{" {
             let advice = "expected one JSON object per line; convert an array with `jq -c '.[]'`, \
                           and indented objects with `jq -c .`";
@@ -201,7 +223,7 @@ impl Table for JsonLines {
         }
         let cause = match json::parse_exact(text) {
             Ok(Value::Object(object)) => {
-                self.object = object;
+                self.object = Some(object);
                 return self.note_seen().map(|()| true);
             }
             Ok(_) => format!("`{}` is not a JSON object", excerpt(text)),
@@ -219,7 +241,12 @@ impl Table for JsonLines {
     }
 
     fn names(&self) -> Vec<&str> {
-        self.object.keys().map(String::as_str).collect()
+        match &self.object {
+            Some(object) => object.keys().map(String::as_str).collect(),
+            None => {
+                serde_json::from_str::<BTreeMap<&str, IgnoredAny>>(&self.line).unwrap_or_default().into_keys().collect()
+            }
+        }
     }
 
     fn warnings(&mut self) -> &mut Vec<String> {

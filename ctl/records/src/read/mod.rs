@@ -1,8 +1,10 @@
-//! Reads the rows of a CSV, JSON Lines or Parquet file, with columns chosen by name.
+//! Reads the rows of a CSV, JSON Lines, Parquet or Avro file, with columns chosen by name.
 //!
 //! Input is read once, from front to back, so pipes work, and memory does not grow with the number of rows. Gzip and zstd are
 //! detected by content. Only Parquet needs random access: from a pipe it is first copied to a temporary file.
 
+#[cfg(feature = "avro")]
+mod avro;
 mod csv;
 mod header;
 mod input;
@@ -134,7 +136,7 @@ impl Default for Options {
 pub enum Place {
     /// The line of a text file on which it begins.
     Line(u64),
-    /// Its number in a Parquet file.
+    /// Its number in a Parquet or Avro file.
     Row(u64),
 }
 
@@ -163,6 +165,8 @@ pub enum Form {
     JsonLines,
     /// Apache Parquet.
     Parquet,
+    /// An Avro container file.
+    Avro,
 }
 
 /// The rows of one format.
@@ -203,6 +207,8 @@ impl Reader {
             Content::JsonLines(lines) => Box::new(json_lines::JsonLines::open(lines, columns)?),
             #[cfg(feature = "parquet")]
             Content::Parquet(file) => Box::new(parquet::Parquet::open(file, columns)?),
+            #[cfg(feature = "avro")]
+            Content::Avro(stream) => Box::new(avro::Avro::open(stream, columns)?),
         };
         Ok(Self { table, columns: columns.to_vec(), decimal_mark: options.decimal_mark, progress })
     }
@@ -270,6 +276,7 @@ impl Reader {
             Cell::Text(text) | Cell::Decimal(text) => text,
             Cell::Binary => return Err(self.locate(column, not_utf8())),
             Cell::Nested(value) => Cow::Owned(value.to_string()),
+            list @ Cell::List(_) => Cow::Owned(list.into_json().to_string()),
             other => Cow::Owned(other.shown()),
         })
     }

@@ -12,7 +12,7 @@ pub struct TextLines {
 }
 
 impl TextLines {
-    /// `None` if the input is JSON Lines or Parquet.
+    /// `None` if the input has another format.
     pub fn open(input: Input, options: &Options) -> Result<Option<Self>, Error> {
         let Content::Csv(lines) = input.content(options)? else { return Ok(None) };
         Ok(Some(Self { lines, line: Vec::new() }))

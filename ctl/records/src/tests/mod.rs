@@ -17,7 +17,7 @@ use crate::read::{Input, Options, Reader};
 use crate::write::Writer;
 use crate::{Encoder, Error, ErrorKind, Format, KeyForm, Keys, Layout, Rows};
 
-fn layout(fields: &[(&str, Kind)]) -> Layout {
+pub(crate) fn layout(fields: &[(&str, Kind)]) -> Layout {
     let mut offset = 0;
     let place = |(name, kind): &(&str, Kind)| {
         offset += kind.bytes();
@@ -35,7 +35,7 @@ fn sale() -> Layout {
     ])
 }
 
-fn everything() -> Layout {
+pub(crate) fn everything() -> Layout {
     let side = Kind::Enum { scalar: Scalar::U8, variants: vec![("Buy".into(), 0), ("SellShort".into(), 7)] };
     let point = Kind::Struct(layout(&[("x", Kind::Number(Scalar::F32)), ("tag", Kind::Text { capacity: 4 })]));
     layout(&[
@@ -55,7 +55,7 @@ fn keys() -> Keys {
     Keys::new(KeyForm::Auto, "some.type")
 }
 
-fn encode_all(encoder: &Encoder, file: &[u8], options: &Options) -> Result<Rows, Error> {
+pub(crate) fn encode_all(encoder: &Encoder, file: &[u8], options: &Options) -> Result<Rows, Error> {
     let mut reader = Reader::open(Input::from_reader(Cursor::new(file.to_vec())), encoder.columns(), options)?;
     let mut rows = Rows::new();
     while reader.advance()? {
@@ -64,7 +64,7 @@ fn encode_all(encoder: &Encoder, file: &[u8], options: &Options) -> Result<Rows,
     Ok(rows)
 }
 
-fn decoded(layout: &Layout, rows: &Rows) -> Value {
+pub(crate) fn decoded(layout: &Layout, rows: &Rows) -> Value {
     rows.iter().map(|(key, bytes)| json!([key, layout.decode(bytes).unwrap()])).collect()
 }
 

@@ -3,21 +3,25 @@
 //! They are stored as the positions of a second name, so they need no format of their own and older clients are not disturbed.
 //! A position can only rise, so each has the number of the write in its upper half. One request raises all of them, and a shard applies it whole.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringfleet_abi::hash::fnv1a64;
+use ringfleet_proto::producer::partitions_max;
 
 use super::names::Claim;
 use super::{Producer, ProducerError};
 
 const PREFIX: &str = "note:";
+/// The era and the three words come first.
+const HEAD: u32 = 4;
 
 /// The name under which a producer's note is stored.
 pub(super) fn name_of_note(producer: &str) -> String {
     format!("{PREFIX}{:016x}", fnv1a64(producer.as_bytes()))
 }
 
-/// Three words that belong to a producer's name until it is forgotten.
+/// Three words, and one for each partition, that belong to a producer's name until it is forgotten.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Note {
@@ -26,6 +30,7 @@ pub struct Note {
     era: u32,
     writes: u64,
     words: Option<[u32; 3]>,
+    by_partition: BTreeMap<u32, u32>,
 }
 
 impl Producer {
@@ -43,10 +48,14 @@ impl Producer {
         })?;
         let ends: Vec<u64> = claim.partitions.iter().map(|it| it.end_position).collect();
         let words = match ends[..] {
-            [era, a, b, c] if era as u32 == self.claim.era => Some([a, b, c].map(|end| end as u32)),
+            [era, a, b, c, ..] if era as u32 == self.claim.era => Some([a, b, c].map(|end| end as u32)),
             _ => None,
         };
-        Ok(Note { claim, era: self.claim.era, writes: ends.first().map_or(0, |end| end >> 32), words })
+        let writes = ends.first().map_or(0, |end| end >> 32);
+        let current = claim.partitions.iter().filter(|it| words.is_some() && it.end_position >> 32 == writes);
+        let by_partition =
+            current.filter_map(|it| Some((it.partition.checked_sub(HEAD)?, it.end_position as u32))).collect();
+        Ok(Note { claim, era: self.claim.era, writes, words, by_partition })
     }
 }
 
@@ -57,18 +66,39 @@ impl Note {
         self.words
     }
 
+    /// The words of partitions that were written with them.
+    #[must_use]
+    pub fn by_partition(&self) -> &BTreeMap<u32, u32> {
+        &self.by_partition
+    }
+
     /// Returns when every shard has the words. No crash then leaves a later record applied without them.
     ///
     /// # Errors
     /// [`ProducerError`].
     pub async fn write(&mut self, words: [u32; 3]) -> Result<(), ProducerError> {
+        self.write_with(words, BTreeMap::new()).await
+    }
+
+    /// The same with words of partitions. The last four partitions of a producer that is at its limit get none.
+    ///
+    /// # Errors
+    /// [`ProducerError`].
+    pub async fn write_with(&mut self, words: [u32; 3], by_partition: BTreeMap<u32, u32>) -> Result<(), ProducerError> {
         if self.writes + 1 >= u64::from(u32::MAX) {
             return Err(ProducerError::Limit { reason: "the producer's note has been written too often".to_owned() });
         }
-        (self.writes, self.words) = (self.writes + 1, Some(words));
-        let shared = &self.claim.session.shared;
-        let positions = [self.era].into_iter().chain(words).map(|word| self.writes << 32 | u64::from(word));
-        shared.feed().progress.sent.extend((0..).zip(positions));
+        (self.writes, self.words, self.by_partition) = (self.writes + 1, Some(words), by_partition);
+        let (shared, most) = (&self.claim.session.shared, partitions_max(self.claim.route.shards));
+        let tail = self.by_partition.iter().map(|(partition, word)| (partition.saturating_add(HEAD), *word));
+        {
+            let sent = &mut shared.feed().progress.sent;
+            for (place, word) in (0..).zip([self.era].into_iter().chain(words)).chain(tail) {
+                if sent.len() < most || sent.contains_key(&place) {
+                    sent.insert(place, self.writes << 32 | u64::from(word));
+                }
+            }
+        }
         shared.wait_until_confirmed(&self.claim.wake).await
     }
 

@@ -215,7 +215,8 @@ impl<'a> Cast<'a> {
                 | AdminReply::KeyTypes(_)
                 | AdminReply::Tables(_)
                 | AdminReply::Topics(_)
-                | AdminReply::Security(_) => {
+                | AdminReply::Security(_)
+                | AdminReply::Connectors(_) => {
                     return Ok(Outcome::Accepted);
                 }
                 AdminReply::Failed(failure) => failure,

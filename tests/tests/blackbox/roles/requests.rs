@@ -44,6 +44,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
                 tables: None,
                 topics: None,
                 security: None,
+                connectors: None,
                 tenant: None,
                 operation,
                 deadline_ms,

@@ -142,7 +142,9 @@ fn a_subscriber_of_a_deleted_topic_skips_nothing_of_the_next_one() {
 
 #[test]
 fn a_replay_brings_no_message_of_a_deleted_topic_into_the_next_one() {
-    for (is_deleted, is_rolled_back, expected) in [(true, true, &[2][..]), (true, false, &[1, 2]), (false, true, &[1, 2])] {
+    for (is_deleted, is_rolled_back, expected) in
+        [(true, true, &[2][..]), (true, false, &[1, 2]), (false, true, &[1, 2])]
+    {
         let mut fleet = Fleet::publishing();
         fleet.cluster.plain(CommandBody::SetRules { rules: Rules::V4 });
         if is_deleted {

@@ -1,5 +1,8 @@
 //! The manifest of a connector. `docs/develop/connectors.md` describes its fields.
 
+mod kafka;
+mod schemas;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -8,19 +11,23 @@ use std::time::Duration;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_config::yaml;
 use ringfleet_records::KeyForm;
+use ringfleet_records::schemas::Language;
 use serde::de::{Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 
-use crate::secret::{Secret, Setting};
+use self::kafka::check_topic;
+#[cfg_attr(not(feature = "kafka"), allow(unused_imports))]
+pub(crate) use self::kafka::{Kafka, OAuth, Protocol};
+#[cfg_attr(not(feature = "kafka"), allow(unused_imports))]
+pub(crate) use self::schemas::{Format, Registry, Schemas};
+use crate::secret::Setting;
 
 const API_VERSION: &str = "ringfleet.io/v1alpha1";
 const KIND: &str = "Connector";
 /// It is part of the names of Kubernetes objects, which have 63 characters at most.
 const NAME_BYTES_MAX: usize = 40;
-/// librdkafka properties that the guarantees depend on, or that have a field.
-const RESERVED_PROPERTIES: &str = "acks auto.commit.enable auto.offset.reset bootstrap.servers enable.auto.commit \
-    enable.idempotence enable.partition.eof group.id isolation.level metadata.broker.list request.required.acks \
-    sasl.password security.protocol transactional.id";
+/// Threads of one source.
+const THREADS_MAX: usize = 64;
 
 /// A checked manifest.
 #[derive(Clone, Debug)]
@@ -65,6 +72,8 @@ pub(crate) struct Source {
     #[serde(default)]
     pub format: Format,
     #[serde(default)]
+    pub schema: Schemas,
+    #[serde(default)]
     pub key: KeyFrom,
     #[serde(default, deserialize_with = "key_form")]
     pub key_form: KeyForm,
@@ -74,18 +83,12 @@ pub(crate) struct Source {
     pub defaults: BTreeMap<String, String>,
     pub dead_letter_topic: Option<String>,
     pub partitions: Option<BTreeSet<u16>>,
+    pub threads: Option<NonZeroUsize>,
+    pub accept: Option<String>,
     #[serde(default)]
     pub start: Start,
     #[serde(default)]
     pub when_expired: WhenExpired,
-}
-
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Format {
-    #[default]
-    Json,
-    Arrow,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -107,6 +110,18 @@ pub(crate) enum KeyFormat {
     Text,
     Json,
     Integer,
+    Avro,
+    Protobuf,
+}
+
+impl KeyFrom {
+    pub(crate) const fn language(&self) -> Option<Language> {
+        match self {
+            Self::Record(KeyFormat::Avro) => Some(Language::Avro),
+            Self::Record(KeyFormat::Protobuf) => Some(Language::Protobuf),
+            _ => None,
+        }
+    }
 }
 
 /// Where a connector without a stored position begins.
@@ -129,48 +144,15 @@ pub(crate) enum WhenExpired {
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Kafka {
-    #[serde(deserialize_with = "brokers")]
-    pub brokers: String,
-    pub topic: String,
-    pub group: Option<String>,
-    /// Required, so that no slip in `tls` sends a password in the clear.
-    pub protocol: Protocol,
-    pub tls: Option<Tls>,
-    pub sasl: Option<Sasl>,
-    #[serde(default)]
-    pub properties: BTreeMap<String, Setting>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Protocol {
-    Plaintext,
-    Tls,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Tls {
-    pub ca: Option<PathBuf>,
-    pub certificate: Option<PathBuf>,
-    pub key: Option<PathBuf>,
-    pub key_password: Option<Secret>,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Sasl {
-    pub mechanism: String,
-    pub username: Setting,
-    pub password: Secret,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(crate) struct Sink {
     pub topic: String,
     pub to: Target,
+    #[serde(default)]
+    pub format: Format,
+    #[serde(default)]
+    pub schema: Schemas,
+    #[serde(default)]
+    pub columns: BTreeMap<String, String>,
     #[serde(default)]
     pub start: Start,
     #[serde(default)]
@@ -216,27 +198,6 @@ fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duratio
     valid.map(Some).ok_or_else(|| D::Error::custom("expected a time from 10ms to 1day, such as `30s`"))
 }
 
-/// A list, or one string with commas as in Kafka's own settings.
-fn brokers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "brokers must be a list of HOST:PORT")]
-    enum Brokers {
-        Joined(String),
-        List(Vec<String>),
-    }
-    let joined = match Brokers::deserialize(deserializer)? {
-        Brokers::Joined(joined) => joined,
-        Brokers::List(list) => list.join(","),
-    };
-    let brokers: Vec<&str> = joined.split(',').map(str::trim).collect();
-    let is_address = |broker: &&str| {
-        let parts = broker.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains(['/', '@', ' ']));
-        parts.is_some_and(|(_, port)| port.parse::<u16>().is_ok())
-    };
-    let valid = brokers.iter().all(is_address).then(|| brokers.join(","));
-    valid.ok_or_else(|| D::Error::custom("brokers must be a list of HOST:PORT, without a scheme"))
-}
-
 impl Connector {
     /// The connectors in `text`, which stands in the file `file`.
     ///
@@ -271,6 +232,14 @@ impl Connector {
         &self.name
     }
 
+    /// Whether it is a source, and the set that it writes or the topic that it reads.
+    pub(crate) fn end(&self) -> (bool, &str) {
+        match &self.spec {
+            Spec::Source(source) => (true, &source.set),
+            Spec::Sink(sink) => (false, &sink.topic),
+        }
+    }
+
     /// Such as `kafka:payments -> set:accounts`.
     #[must_use]
     pub fn route(&self) -> String {
@@ -295,17 +264,32 @@ impl Connector {
         }
         match &self.spec {
             Spec::Source(source) => source.check().map_err(|cause| format!("spec.source.{cause}")),
-            Spec::Sink(sink) => match &sink.to {
-                Target::Kafka(kafka) => kafka.check().map_err(|cause| format!("spec.sink.to.{cause}")),
-                Target::Parquet(_) | Target::Webhook(_) => Ok(()),
-            },
+            Spec::Sink(sink) => sink.check().map_err(|cause| format!("spec.sink.{cause}")),
         }
+    }
+}
+
+impl Sink {
+    fn check(&self) -> Result<(), String> {
+        match &self.to {
+            Target::Kafka(kafka) => kafka.check().map_err(|cause| format!("to.{cause}"))?,
+            _ if self.format != Format::Json => return Err("format: only a sink to Kafka has a choice".to_owned()),
+            Target::Parquet(_) | Target::Webhook(_) => {}
+        }
+        if self.format == Format::Json && !self.columns.is_empty() {
+            return Err("columns: it needs `format: avro` or `format: protobuf`".to_owned());
+        }
+        self.schema.check_sink(self.format)
     }
 }
 
 impl Source {
     fn check(&self) -> Result<(), String> {
         self.kafka.check()?;
+        self.schema.check_source(self.format, self.key.language().is_some())?;
+        if self.threads.is_some_and(|threads| threads.get() > THREADS_MAX) {
+            return Err(format!("threads: at most {THREADS_MAX} are possible"));
+        }
         if let Some(topic) = &self.dead_letter_topic {
             check_topic("dead_letter_topic", topic)?;
             if *topic == self.kafka.topic {
@@ -317,45 +301,6 @@ impl Source {
         }
         Ok(())
     }
-}
-
-impl Kafka {
-    fn check(&self) -> Result<(), String> {
-        const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
-        check_topic("kafka.topic", &self.topic)?;
-        if self.group.as_ref().is_some_and(|group| group.is_empty() || group.contains(char::is_control)) {
-            return Err("kafka.group: it must be a name".to_owned());
-        }
-        if let Some(tls) = &self.tls {
-            if self.protocol != Protocol::Tls {
-                return Err("kafka.tls: it needs `protocol: tls`".to_owned());
-            }
-            if tls.certificate.is_some() != tls.key.is_some() {
-                return Err("kafka.tls: give both certificate and key, or neither".to_owned());
-            }
-        }
-        if self.sasl.as_ref().is_some_and(|sasl| !MECHANISMS.contains(&sasl.mechanism.to_uppercase().as_str())) {
-            return Err(format!("kafka.sasl.mechanism: expected one of {}", MECHANISMS.join(", ")));
-        }
-        for (name, value) in &self.properties {
-            if RESERVED_PROPERTIES.split_whitespace().any(|it| it == name.trim_start_matches("topic.")) {
-                return Err(format!("kafka.properties: the connector sets `{name}` itself"));
-            }
-            let is_secret = ["password", "secret", "key.pem", "jaas"].iter().any(|word| name.contains(word));
-            if is_secret && matches!(value, Setting::Plain(_)) {
-                return Err(format!("kafka.properties: write `{name}` as {{file: PATH}} or {{env: NAME}}"));
-            }
-        }
-        Ok(())
-    }
-}
-
-fn check_topic(field: &str, topic: &str) -> Result<(), String> {
-    let is_legal = topic.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
-    if is_legal && (1..=249).contains(&topic.len()) {
-        return Ok(());
-    }
-    Err(format!("{field}: a Kafka topic has 1 to 249 letters, digits, dots, underscores and hyphens"))
 }
 
 #[cfg(test)]
@@ -397,6 +342,12 @@ spec:
             (with("sasl: {mechanism: gssapi, username: u, password: {env: P}}"), "sasl.mechanism: expected one of"),
             (with("properties: {ssl.keystore.password: hunter2}"), "write `ssl.keystore.password` as"),
             (with("properties: {topic.auto.offset.reset: latest}"), "sets `topic.auto.offset.reset` itself"),
+            (with("sasl: {mechanism: oauthbearer, username: u, password: {env: P}}"), "takes only `oauth`"),
+            (with("sasl: {mechanism: plain, username: u}"), "takes username and password"),
+            (format!("{SOURCE}    format: avro\n"), "needs `schema.registry` or `schema.file`"),
+            (format!("{SOURCE}    key: {{record: avro}}\n"), "key: this form needs `schema.registry`"),
+            (format!("{SOURCE}    schema: {{registry: {{url: 'https://u:hunter2@r'}}}}\n"), "give the login as"),
+            (format!("{SOURCE}    schema: {{registry: {{url: 'https://r'}}}}\n"), "needs `format: avro`"),
             (with("tls: {key: k.pem}"), "both certificate and key"),
             (with("topics: x"), "f:13: spec.source.kafka: unknown field `topics`"),
             (with("tls: {ca: ca.pem}").replace("protocol: tls", "protocol: plaintext"), "needs `protocol: tls`"),
@@ -414,10 +365,11 @@ spec:
 
     #[test]
     fn the_manifests_of_the_manual_parse() {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/develop/connectors.md");
-        let page = std::fs::read_to_string(page).unwrap();
+        let pages =
+            ["connectors", "kafka"].map(|name| format!("{}/../../docs/develop/{name}.md", env!("CARGO_MANIFEST_DIR")));
+        let page = pages.map(|page| std::fs::read_to_string(page).unwrap()).concat();
         let blocks = page.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
         let parsed = blocks.filter(|it| it.contains("kind: Connector")).map(|it| Connector::parse_all("page", it));
-        assert_eq!(parsed.flat_map(Result::unwrap).count(), 4);
+        assert_eq!(parsed.flat_map(Result::unwrap).count(), 6);
     }
 }

@@ -1,32 +1,35 @@
 //! librdkafka's clients, set up from a manifest. Their calls block, so they run outside the executor.
 
+pub(crate) mod native;
+mod oauth;
+
 use std::fmt::Display;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use rdkafka::client::Client;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::{BaseProducer, Producer as _, ProducerContext};
 use rdkafka::{ClientConfig, ClientContext, TopicPartitionList};
-use ringfleet_env::Env;
+use ringfleet_env::{Env, TaskHandle};
 
+use self::oauth::Tokens;
 use crate::failure::{Failure, Outcome};
 use crate::manifest::{Kafka, Protocol};
 use crate::run::Context;
 use crate::secret::Setting;
 
-/// What a consumer reads ahead is bounded by the first two, whatever the backlog.
-const CONSUMER_DEFAULTS: [(&str, &str); 4] = [
-    ("queued.max.messages.kbytes", "16384"),
-    ("fetch.max.bytes", "4194304"),
-    // librdkafka would pause for a second whenever its queue is full.
-    ("fetch.queue.backoff.ms", "10"),
-    ("fetch.wait.max.ms", "100"),
-];
+/// What the readers of a source queue together, whatever the backlog. Each also has one fetch under way.
+const QUEUED_KIB: usize = 16 << 10;
+const QUEUED_RECORDS: usize = 100_000;
+const FETCH_BYTES: u64 = 4 << 20;
+/// librdkafka would pause for a second whenever its queue is full.
+const CONSUMER_DEFAULTS: [(&str, &str); 2] = [("fetch.queue.backoff.ms", "10"), ("fetch.wait.max.ms", "100")];
 const CONSUMER_SETTINGS: [(&str, &str); 3] =
     [("enable.auto.commit", "false"), ("auto.offset.reset", "error"), ("isolation.level", "read_committed")];
 /// A key goes to the partition that a Java producer would choose.
@@ -42,11 +45,13 @@ pub(crate) struct Settings {
     pub timeout: Duration,
     properties: Vec<(String, String)>,
     secrets: Vec<String>,
+    /// With the task that renews them, which is in a lock only so that this is `Sync`.
+    tokens: Option<(Arc<Tokens>, Mutex<TaskHandle>)>,
 }
 
 impl Settings {
     /// `group` is the consumer group unless the manifest names one.
-    pub(crate) fn read(context: &Context<'_>, kafka: &Kafka, group: String) -> Outcome<Self> {
+    pub(crate) async fn read(context: &Context<'_>, kafka: &Kafka, group: String) -> Outcome<Self> {
         let protocol = match (kafka.protocol, kafka.sasl.is_some()) {
             (Protocol::Plaintext, false) => "plaintext",
             (Protocol::Plaintext, true) => "sasl_plaintext",
@@ -61,6 +66,13 @@ impl Settings {
             ("reconnect.backoff.max.ms", Setting::Plain("2000".to_owned())),
             ("socket.keepalive.enable", Setting::Plain("true".to_owned())),
         ];
+        if kafka.protocol == Protocol::Tls
+            && kafka.tls.as_ref().is_none_or(|tls| tls.ca.is_none())
+            && !kafka.properties.contains_key("ssl.ca.pem")
+            && !has_own_roots()
+        {
+            all.push(("ssl.ca.location", Setting::Plain("probe".to_owned())));
+        }
         if let Some(tls) = &kafka.tls {
             let files = [
                 ("ssl.ca.location", &tls.ca),
@@ -74,8 +86,8 @@ impl Settings {
         }
         if let Some(sasl) = &kafka.sasl {
             all.push(("sasl.mechanism", Setting::Plain(sasl.mechanism.to_uppercase())));
-            all.push(("sasl.username", sasl.username.clone()));
-            all.push(("sasl.password", Setting::Secret(sasl.password.clone())));
+            all.extend(sasl.username.clone().map(|name| ("sasl.username", name)));
+            all.extend(sasl.password.clone().map(|secret| ("sasl.password", Setting::Secret(secret))));
         }
         all.extend(kafka.properties.iter().map(|(name, setting)| (name.as_str(), setting.clone())));
         let (mut properties, mut secrets) = (Vec::new(), Vec::new());
@@ -88,7 +100,12 @@ impl Settings {
             properties.push((name.to_owned(), value));
         }
         let (env, timeout) = (context.env.clone(), context.options.timeout);
-        Ok(Self { env, topic: kafka.topic.clone(), group, timeout, properties, secrets })
+        let mut tokens = None;
+        if let Some(spec) = kafka.sasl.as_ref().and_then(|sasl| sasl.oauth.as_ref()) {
+            let first = Arc::new(Tokens::new(&env, spec, timeout).await?);
+            tokens = Some((first.clone(), Mutex::new(env.spawn("oauth", first.renew()).abort_on_drop())));
+        }
+        Ok(Self { env, topic: kafka.topic.clone(), group, timeout, properties, secrets, tokens })
     }
 
     /// It joins no group: it is assigned its partitions, and only commits in the group's name.
@@ -97,7 +114,27 @@ impl Settings {
     }
 
     pub(crate) fn consumer_in(&self, group: &str) -> Outcome<Consumer> {
-        self.create(&CONSUMER_DEFAULTS, &[&CONSUMER_SETTINGS[..], &[("group.id", group)]].concat())
+        self.consumer_with(&[], &[("group.id", group)])
+    }
+
+    /// For the end of a partition. It reads no record.
+    pub(crate) fn uncommitted_consumer(&self) -> Outcome<Consumer> {
+        self.consumer_with(&[], &[("group.id", &self.group), ("isolation.level", "read_uncommitted")])
+    }
+
+    /// One of so many consumers that read a topic together.
+    pub(crate) fn reader(&self, readers: usize) -> Outcome<Consumer> {
+        // librdkafka refuses to fetch less than the largest message.
+        let largest = self.properties.iter().filter(|(name, _)| name == "message.max.bytes");
+        let fetch = largest.filter_map(|(_, bytes)| bytes.trim().parse().ok()).fold(FETCH_BYTES, u64::max).to_string();
+        let [kib, records] = [QUEUED_KIB, QUEUED_RECORDS].map(|all| (all / readers).to_string());
+        let defaults =
+            [("fetch.max.bytes", &*fetch), ("queued.max.messages.kbytes", &kib), ("queued.min.messages", &records)];
+        self.consumer_with(&defaults, &[("group.id", &self.group)])
+    }
+
+    fn consumer_with(&self, defaults: &[(&str, &str)], settings: &[(&str, &str)]) -> Outcome<Consumer> {
+        self.create(&[&CONSUMER_DEFAULTS, defaults].concat(), &[&CONSUMER_SETTINGS, settings].concat())
     }
 
     pub(crate) fn producer(&self, settings: &[(&str, &str)]) -> Outcome<Producer> {
@@ -106,7 +143,7 @@ impl Settings {
 
     fn create<T>(&self, defaults: &[(&str, &str)], settings: &[(&str, &str)]) -> Outcome<Handle<T>>
     where
-        T: FromClientConfigAndContext<Events> + Send + 'static,
+        T: FromClientConfigAndContext<Events> + Native,
     {
         let mut config = ClientConfig::new();
         let own = self.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()));
@@ -115,8 +152,11 @@ impl Settings {
         }
         config.set_log_level(RDKafkaLogLevel::Debug);
         let events = Events { secrets: self.secrets.clone(), ..Events::default() };
-        match config.create_with_context(events) {
-            Ok(client) => Ok(Handle(Some(client))),
+        match config.create_with_context::<_, T>(events).map(Arc::new) {
+            Ok(client) => {
+                let (handle, client): (_, Arc<dyn Native>) = (Handle(Some(client.clone())), client);
+                self.tokens.as_ref().map_or(Ok(()), |(tokens, _)| tokens.enrol(&client)).map(|()| handle)
+            }
             Err(KafkaError::ClientConfig(_, cause, name, _)) => {
                 Err(Failure::fatal(format_args!("setting the Kafka property `{name}`"), redact(&self.secrets, &cause)))
             }
@@ -125,17 +165,40 @@ impl Settings {
     }
 }
 
+/// An OpenSSL that is linked in looks for roots where Debian has them. On other systems librdkafka has to search.
+fn has_own_roots() -> bool {
+    ["SSL_CERT_FILE", "SSL_CERT_DIR"].iter().any(|name| std::env::var_os(name).is_some())
+        || std::path::Path::new("/usr/lib/ssl").exists()
+}
+
 fn redact(secrets: &[String], text: &str) -> String {
     secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "[secret]"))
 }
 
+/// A consumer or a producer.
+pub(crate) trait Native: Send + Sync + 'static {
+    fn native(&self) -> &Client<Events>;
+}
+
+impl Native for BaseConsumer<Events> {
+    fn native(&self) -> &Client<Events> {
+        self.client()
+    }
+}
+
+impl Native for BaseProducer<Events> {
+    fn native(&self) -> &Client<Events> {
+        self.client()
+    }
+}
+
 /// A client that is closed on a thread of its own, because closing waits for brokers that may be away.
-pub(crate) struct Handle<T: Send + 'static>(Option<T>);
+pub(crate) struct Handle<T: Native>(Option<Arc<T>>);
 
 pub(crate) type Consumer = Handle<BaseConsumer<Events>>;
 pub(crate) type Producer = Handle<BaseProducer<Events>>;
 
-impl<T: Send + 'static> Deref for Handle<T> {
+impl<T: Native> Deref for Handle<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -143,7 +206,7 @@ impl<T: Send + 'static> Deref for Handle<T> {
     }
 }
 
-impl<T: Send + 'static> Drop for Handle<T> {
+impl<T: Native> Drop for Handle<T> {
     fn drop(&mut self) {
         let client = self.0.take();
         // If there is no thread to be had, the closure is dropped here.
@@ -205,6 +268,11 @@ impl Events {
         }
     }
 
+    /// The library's words for the error that a poll has just returned.
+    pub(crate) fn last_error(&self) -> String {
+        redact(&self.secrets, self.cause.lock().unwrap_or_else(PoisonError::into_inner).as_deref().unwrap_or_default())
+    }
+
     pub(crate) fn failure(&self, attempted: impl Display, error: impl Display) -> Failure {
         let text = match &*self.cause.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(cause) => format!("{error}; the last connection error was: {cause}"),
@@ -252,6 +320,25 @@ impl Settings {
     pub(crate) fn plain(env: &Env, brokers: String, topic: &str, group: &str) -> Self {
         let (topic, group, timeout) = (topic.to_owned(), group.to_owned(), Duration::from_secs(60));
         let properties = vec![("bootstrap.servers".to_owned(), brokers)];
-        Self { env: env.clone(), topic, group, timeout, properties, secrets: Vec::new() }
+        Self { env: env.clone(), topic, group, timeout, properties, secrets: Vec::new(), tokens: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_message_limit_needs_no_other_property() {
+        let test = async |env: Env| {
+            let broker = rdkafka::mocking::MockCluster::new(1).unwrap();
+            let mut settings = Settings::plain(&env, broker.bootstrap_servers(), "t", "g");
+            settings.properties.push(("message.max.bytes".to_owned(), "10485760".to_owned()));
+            assert_eq!(
+                [settings.reader(4).err(), settings.consumer().err(), settings.producer(&[]).err()],
+                [None, None, None]
+            );
+        };
+        Env::run_tokio(1, test).unwrap();
     }
 }

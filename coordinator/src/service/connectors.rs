@@ -1,0 +1,123 @@
+//! The latest reports of connectors. The leader keeps them in memory.
+
+use super::Service;
+use ringfleet_control::audit::clip;
+use ringfleet_control::connectors::{ConnectorReport, ConnectorVerb, REPORT_INTERVAL_MS};
+use ringfleet_control::tenants::{Scope, full_name};
+use ringfleet_control::{Failure, RefusalCode};
+use ringfleet_env::Instant;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+/// Connectors of one tenant. A further one is refused, and runs without being shown.
+const CONNECTORS_MAX: usize = 256;
+const NAME_BYTES_MAX: usize = 64;
+const TEXT_BYTES_MAX: usize = 600;
+const SILENT_AFTER_MS: u64 = 8 * REPORT_INTERVAL_MS;
+const FORGET_AFTER_MS: u64 = 3_600_000;
+
+/// A tenant's name and generation, so that a later tenant of that name sees nothing of an earlier one (C11).
+type Tenant = (String, u32);
+/// By name, each with the time of its arrival.
+type Reports = BTreeMap<String, (u64, ConnectorReport)>;
+
+/// The reports of all tenants.
+#[derive(Debug, Default)]
+pub struct Connectors(Mutex<BTreeMap<Tenant, Reports>>);
+
+fn reaches(scope: &Scope, report: &ConnectorReport) -> bool {
+    let end = full_name(&scope.tenant, &report.end);
+    if report.is_source { scope.may_read(&end) } else { scope.may_subscribe(&end) }
+}
+
+impl Connectors {
+    fn serve(
+        &self,
+        (scope, generation): (&Scope, u32),
+        verb: ConnectorVerb,
+        now_ms: u64,
+    ) -> Result<Vec<ConnectorReport>, Failure> {
+        let mut tenants = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        tenants.retain(|_, reports| {
+            reports.retain(|_, (at_ms, _)| now_ms.saturating_sub(*at_ms) < FORGET_AFTER_MS);
+            !reports.is_empty()
+        });
+        let reports = tenants.entry((scope.tenant.clone(), generation)).or_default();
+        let ConnectorVerb::Report(mut report) = verb else {
+            let aged = |(at_ms, report): &(u64, ConnectorReport)| {
+                let mut report = report.clone();
+                report.age_ms = now_ms.saturating_sub(*at_ms);
+                if report.age_ms > SILENT_AFTER_MS && !["stopped", "failed"].contains(&report.state.as_str()) {
+                    (report.state, report.reason) = ("silent".to_owned(), Some("its reports have ceased".to_owned()));
+                }
+                report
+            };
+            return Ok(reports.values().filter(|(_, report)| reaches(scope, report)).map(aged).collect());
+        };
+        let known = reports.get(&report.name).map(|(_, known)| known);
+        if !known.into_iter().chain([&report]).all(|it| reaches(scope, it)) {
+            let message = "the certificate does not reach the connector's set or topic".to_owned();
+            return Err(Failure::refused(RefusalCode::BadRequest, message));
+        }
+        if [&report.name, &report.end, &report.state].iter().any(|name| name.len() > NAME_BYTES_MAX)
+            || known.is_none() && reports.len() >= CONNECTORS_MAX
+        {
+            let message = format!("at most {CONNECTORS_MAX} connectors with names of {NAME_BYTES_MAX} bytes are shown");
+            return Err(Failure::refused(RefusalCode::LimitExceeded, message));
+        }
+        report.reason.iter_mut().chain([&mut report.route]).for_each(|text| *text = clip(text, TEXT_BYTES_MAX));
+        reports.insert(report.name.clone(), (now_ms, report));
+        Ok(Vec::new())
+    }
+}
+
+impl Service {
+    /// An administrator who names no tenant acts for `default`.
+    pub(super) async fn connector_request(
+        &self,
+        scope: Option<&Scope>,
+        verb: ConnectorVerb,
+        deadline: Instant,
+    ) -> Result<Vec<ConnectorReport>, Failure> {
+        self.confirm(deadline, "connectors").await?;
+        let scope = scope.cloned().unwrap_or_default();
+        let state = self.group.published().state();
+        let generation = state.credential_view().deleted_tenant(&scope.tenant).map_or(1, |it| it.generation());
+        self.connectors.serve((&scope, generation), verb, self.env.monotonic_ns() / 1_000_000)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(name: &str, set: &str, state: &str) -> ConnectorVerb {
+        let mut report = ConnectorReport::default();
+        (report.name, report.end, report.state, report.is_source) = (name.into(), set.into(), state.into(), true);
+        ConnectorVerb::Report(report)
+    }
+
+    #[test]
+    fn a_report_is_seen_within_its_tenant_and_limits_until_it_is_old() {
+        let (board, shop) = (Connectors::default(), Scope { tenant: "shop".into(), ..Scope::default() });
+        let limited = Scope { sets: vec!["orders".into()], ..shop.clone() };
+        let list = |viewer, now_ms| {
+            let reports = board.serve(viewer, ConnectorVerb::List, now_ms).unwrap();
+            Vec::from_iter(reports.iter().map(|it| format!("{} {}", it.name, it.state)))
+        };
+        board.serve((&limited, 1), report("a", "orders", "running"), 0).unwrap();
+        board.serve((&shop, 1), report("b", "cards", "failed"), 0).unwrap();
+        for (name, set) in [("c", "cards"), ("b", "orders"), ("c", "risk/orders")] {
+            assert!(board.serve((&limited, 1), report(name, set, "running"), 0).is_err(), "{name} {set}");
+        }
+        assert_eq!(list((&shop, 1), 1), ["a running", "b failed"]);
+        assert_eq!(list((&limited, 1), 1), ["a running"]);
+        let default = Scope::default();
+        assert!(list((&shop, 2), 1).is_empty() && list((&default, 1), 1).is_empty());
+        assert_eq!(list((&shop, 1), SILENT_AFTER_MS + 1), ["a silent", "b failed"]);
+        assert!(list((&shop, 1), FORGET_AFTER_MS).is_empty());
+
+        let taken = (0..300).filter(|at| board.serve((&shop, 1), report(&at.to_string(), "s", ""), 0).is_ok());
+        assert_eq!(taken.count(), CONNECTORS_MAX);
+    }
+}

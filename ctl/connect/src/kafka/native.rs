@@ -1,0 +1,122 @@
+//! The calls of librdkafka that the `rdkafka` crate does not wrap: topic IDs, leader epochs, and tokens with SASL extensions.
+
+#![allow(unsafe_code)]
+
+use std::ffi::{CStr, CString, c_char};
+use std::time::Duration;
+
+use rdkafka::bindings as c;
+use rdkafka::client::Client;
+use rdkafka::error::RDKafkaErrorCode;
+use rdkafka::message::BorrowedMessage;
+use rdkafka::types::RDKafkaAdminOp;
+use rdkafka::{ClientContext, TopicPartitionList};
+
+/// An object of the library, and the function that frees it.
+struct Owned<T>(*mut T, unsafe extern "C" fn(*mut T));
+
+impl<T> Drop for Owned<T> {
+    fn drop(&mut self) {
+        if !self.0.is_null() {
+            // SAFETY: the library has made it, and nothing else frees it.
+            unsafe { (self.1)(self.0) }
+        }
+    }
+}
+
+/// Asks one broker. It is 0 before Kafka 2.8.
+pub(crate) fn topic_id<C: ClientContext>(
+    client: &Client<C>,
+    (topic, broker): (&str, i32),
+    timeout: Duration,
+) -> Result<u128, RDKafkaErrorCode> {
+    let name = CString::new(topic).map_err(|_| RDKafkaErrorCode::InvalidTopic)?;
+    let (handle, timeout_ms) = (client.native_ptr(), timeout.as_millis().clamp(1, 3_600_000) as i32);
+    let mut text: [c_char; 256] = [0; 256];
+    // SAFETY: the client outlives this block, and the request copies its arguments. The results belong to the event, which is freed last
+    // of all that is read. Each pointer is checked where the library may give null.
+    unsafe {
+        let topics = Owned(
+            c::rd_kafka_TopicCollection_of_topic_names(&mut name.as_ptr(), 1),
+            c::rd_kafka_TopicCollection_destroy,
+        );
+        let kind = RDKafkaAdminOp::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
+        let options = Owned(c::rd_kafka_AdminOptions_new(handle, kind), c::rd_kafka_AdminOptions_destroy);
+        c::rd_kafka_AdminOptions_set_request_timeout(options.0, timeout_ms, text.as_mut_ptr(), text.len());
+        c::rd_kafka_AdminOptions_set_broker(options.0, broker, text.as_mut_ptr(), text.len());
+        let queue = Owned(c::rd_kafka_queue_new(handle), c::rd_kafka_queue_destroy);
+        c::rd_kafka_DescribeTopics(handle, topics.0, options.0, queue.0);
+        let event = Owned(c::rd_kafka_queue_poll(queue.0, timeout_ms + 1000), c::rd_kafka_event_destroy);
+        if event.0.is_null() {
+            return Err(RDKafkaErrorCode::OperationTimedOut);
+        }
+        let (code, result) =
+            (c::rd_kafka_event_error(event.0).into(), c::rd_kafka_event_DescribeTopics_result(event.0));
+        if code != RDKafkaErrorCode::NoError || result.is_null() {
+            return Err(code);
+        }
+        let mut count = 0;
+        let described = c::rd_kafka_DescribeTopics_result_topics(result, &mut count);
+        if count == 0 {
+            return Err(RDKafkaErrorCode::UnknownTopic);
+        }
+        let error = c::rd_kafka_TopicDescription_error(*described);
+        if !error.is_null() {
+            return Err(c::rd_kafka_error_code(error).into());
+        }
+        let id = c::rd_kafka_TopicDescription_topic_id(*described);
+        let (high, low) = (c::rd_kafka_Uuid_most_significant_bits(id), c::rd_kafka_Uuid_least_significant_bits(id));
+        Ok(u128::from(high as u64) << 64 | u128::from(low as u64))
+    }
+}
+
+/// The epoch of the leader that wrote a record, if its format has one.
+#[inline]
+pub(crate) fn leader_epoch(record: &BorrowedMessage<'_>) -> Option<u32> {
+    // SAFETY: the record is borrowed.
+    unsafe { c::rd_kafka_message_leader_epoch(record.ptr()) }.try_into().ok()
+}
+
+/// Panics beyond the list's end.
+fn item(list: &TopicPartitionList, at: usize) -> *mut c::rd_kafka_topic_partition_t {
+    assert!(at < list.count(), "the list has no such item");
+    // SAFETY: the list has that many items.
+    unsafe { (*list.ptr()).elems.add(at) }
+}
+
+pub(crate) fn item_epoch(list: &TopicPartitionList, at: usize) -> Option<u32> {
+    // SAFETY: the item lives as long as the list.
+    unsafe { c::rd_kafka_topic_partition_get_leader_epoch(item(list, at)) }.try_into().ok()
+}
+
+pub(crate) fn set_item_epoch(list: &mut TopicPartitionList, at: usize, epoch: u32) {
+    // SAFETY: the item lives as long as the list, which is borrowed for writing.
+    unsafe { c::rd_kafka_topic_partition_set_leader_epoch(item(list, at), epoch as i32) }
+}
+
+/// Gives a client the token for its next authentications. `extensions` has each name followed by its value.
+pub(crate) fn set_token<C: ClientContext>(
+    client: &Client<C>,
+    (token, expires_ms): (&CStr, u64),
+    extensions: &[CString],
+) -> Result<(), String> {
+    let mut extensions = Vec::from_iter(extensions.iter().map(|text| text.as_ptr()));
+    let mut text: [c_char; 256] = [0; 256];
+    // SAFETY: the library copies the strings, and ends the text of an error within its buffer.
+    unsafe {
+        let code = c::rd_kafka_oauthbearer_set_token(
+            client.native_ptr(),
+            token.as_ptr(),
+            expires_ms as i64,
+            c"ringfleet".as_ptr(),
+            extensions.as_mut_ptr(),
+            extensions.len(),
+            text.as_mut_ptr(),
+            text.len(),
+        );
+        match code.into() {
+            RDKafkaErrorCode::NoError => Ok(()),
+            _ => Err(CStr::from_ptr(text.as_ptr()).to_string_lossy().into_owned()),
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Tells the cluster how the connectors are doing, for the console. No connector waits for it, or fails with it.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ringfleet_client::{CallError, Client};
+use ringfleet_proto::control::connectors::{ConnectorVerb, REPORT_INTERVAL_MS};
+
+use crate::manifest::Connector;
+use crate::monitor::Monitor;
+
+const INTERVAL: Duration = Duration::from_millis(REPORT_INTERVAL_MS);
+/// After a refusal, as by coordinators of an earlier release.
+const REFUSED_INTERVAL: Duration = Duration::from_secs(60);
+/// What the last report may add to the exit of a process.
+const LAST_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) struct Reporter<'a> {
+    pub client: &'a Client,
+    pub connectors: &'a [Connector],
+    pub monitors: &'a [Monitor],
+}
+
+impl Reporter<'_> {
+    /// `end` replaces each one's state and reason. Returns whether all were refused.
+    async fn report(&self, end: Option<(&str, Option<&str>)>, timeout: Duration) -> bool {
+        let calls = self.connectors.iter().zip(self.monitors).map(|(connector, monitor)| {
+            let (mut report, (is_source, name)) = (monitor.status().report(), connector.end());
+            (report.is_source, report.end) = (is_source, name.to_owned());
+            if let Some((state, reason)) = end {
+                (report.state, report.reason) = (state.to_owned(), reason.map(str::to_owned));
+            }
+            self.client.connectors(ConnectorVerb::Report(report), timeout)
+        });
+        join_all(calls).await.iter().all(|called| matches!(called, Err(CallError::Refused(_))))
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn run(&self) {
+        loop {
+            let is_refused = self.report(None, INTERVAL).await;
+            self.client.env().sleep(if is_refused { REFUSED_INTERVAL } else { INTERVAL }).await;
+        }
+    }
+
+    /// The process exits, with this error if it has one.
+    pub(crate) async fn finish(&self, error: Option<&str>) {
+        self.report(Some((if error.is_some() { "failed" } else { "stopped" }, error)), LAST_TIMEOUT).await;
+    }
+}

@@ -1,0 +1,105 @@
+//! The values of a Kafka sink's records: JSON events, or Avro or Protobuf records of the messages' fields.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringfleet_config::schemas::Schema as Published;
+use ringfleet_records::schemas::{Language, Output, Schema};
+use serde_json::{Value, json};
+
+use super::event::Event;
+use crate::failure::{Failure, Outcome};
+use crate::manifest::{Schemas, Sink};
+use crate::run::{Context, check_built};
+use crate::schemas::{Document, Registry, frame};
+
+pub(super) enum Values {
+    Json,
+    Typed(Box<Typed>),
+}
+
+pub(super) struct Typed {
+    language: Language,
+    spec: Schemas,
+    subject: String,
+    columns: BTreeMap<String, String>,
+    registry: Option<Registry>,
+    /// For the layout of the last message.
+    writer: Option<(Arc<Published>, Writer)>,
+}
+
+struct Writer {
+    schema: Schema,
+    path: Vec<usize>,
+    prefix: Vec<u8>,
+}
+
+impl Values {
+    pub(super) fn new(context: &Context<'_>, sink: &Sink, kafka_topic: &str) -> Outcome<Self> {
+        let Some(language) = sink.format.language() else { return Ok(Self::Json) };
+        check_built(language)?;
+        let spec = sink.schema.clone();
+        let registry = spec.registry.as_ref().map(|it| Registry::new(it, context.options.timeout)).transpose()?;
+        let subject = spec.subject.clone().unwrap_or_else(|| format!("{kafka_topic}-value"));
+        Ok(Self::Typed(Box::new(Typed {
+            language,
+            spec,
+            subject,
+            columns: sink.columns.clone(),
+            registry,
+            writer: None,
+        })))
+    }
+
+    pub(super) async fn of(&mut self, event: &Event, topic: &str) -> Outcome<Vec<u8>> {
+        match self {
+            Self::Json => Ok(event.to_json(topic)?.to_string().into_bytes()),
+            Self::Typed(typed) => typed.of(event).await,
+        }
+    }
+}
+
+impl Typed {
+    async fn writer(&self, published: &Published) -> Outcome<Writer> {
+        let (language, may_register) = (self.language, self.spec.register.unwrap_or(true));
+        let (mut id, document) = match (&self.spec.file, &self.registry) {
+            (Some(file), _) => (None, Document::read(language, file)?),
+            (None, Some(registry)) if !may_register => {
+                registry.latest(&self.subject).await.map(|(id, it)| (Some(id), it))?
+            }
+            (None, _) => {
+                (None, Document::new(language, language.describe(&published.name, &published.layout), Vec::new()))
+            }
+        };
+        let unusable = |cause| Failure::fatal("spec.sink.schema", cause);
+        let schema = document.parse(language).map_err(unusable)?;
+        let path = schema.path_of(self.spec.message.as_deref()).map_err(|error| unusable(error.to_string()))?;
+        if let Some(registry) = self.registry.as_ref().filter(|_| id.is_none()) {
+            id = Some(registry.id_of(&self.subject, &document, may_register).await?);
+        }
+        Ok(Writer { prefix: id.map(|id| frame::prefix(id, &path)).unwrap_or_default(), schema, path })
+    }
+
+    async fn of(&mut self, event: &Event) -> Outcome<Vec<u8>> {
+        let writer = match self.writer.take().filter(|(published, _)| Arc::ptr_eq(published, &event.schema)) {
+            Some(known) => known,
+            None => (event.schema.clone(), self.writer(&event.schema).await?),
+        };
+        let (_, Writer { schema, path, prefix }) = self.writer.insert(writer);
+        let (record, mut bytes) = (&event.record, prefix.clone());
+        let extras = json!({
+            "_key": event.key().to_json(),
+            "_id": event.id,
+            "_offset": record.offset,
+            "_set": &*record.set,
+            "_time_ms": record.timestamp.wall_ms(),
+        });
+        let attempt = || format!("writing offset {} as {}", record.offset, self.language.name());
+        let (Value::Object(fields), Value::Object(extras)) = (event.fields()?, extras) else {
+            return Err(Failure::fatal(attempt(), "the message has no fields"));
+        };
+        let written =
+            schema.write(path, &Output { fields: &fields, extras: &extras, columns: &self.columns }, &mut bytes);
+        written.map(|()| bytes).map_err(|error| Failure::fatal(attempt(), error))
+    }
+}

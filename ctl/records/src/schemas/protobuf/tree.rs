@@ -1,0 +1,112 @@
+//! Cells of a message that `prost-reflect` has decoded.
+
+use std::borrow::Cow;
+
+use prost_reflect::{DynamicMessage, EnumDescriptor, FieldDescriptor, Kind, ReflectMessage, Value};
+use serde_json::Map;
+
+use super::known::{Known, is_variant};
+use crate::cell::Cell;
+use crate::error::{Error, ErrorKind};
+use crate::layout;
+use crate::schemas::damaged;
+use crate::{time, typed};
+
+/// How an enum's value is given to its field.
+#[derive(Clone)]
+pub(super) enum Symbols {
+    Numbers,
+    /// The value's own name, unless it means one of these.
+    Names(Vec<String>),
+}
+
+impl Symbols {
+    pub(super) fn of(field: Option<&layout::Kind>) -> Self {
+        match field {
+            Some(layout::Kind::Number(_)) => Self::Numbers,
+            Some(layout::Kind::Enum { variants, .. }) => Self::Names(variants.iter().map(|it| it.0.clone()).collect()),
+            _ => Self::Names(Vec::new()),
+        }
+    }
+
+    pub(super) fn cell(&self, of: &EnumDescriptor, number: i32) -> Result<Cell<'static>, Error> {
+        let Self::Names(variants) = self else { return Ok(Cell::Int(number.into())) };
+        // The same number may mean something else in the actor's enum.
+        let unknown =
+            || Error::new(ErrorKind::Value, format_args!("the enum {} has no value {number}", of.full_name()));
+        let value = of.get_value(number).ok_or_else(unknown)?;
+        let variant = variants.iter().find(|variant| is_variant(of, value.name(), variant));
+        Ok(Cell::Text(variant.map_or(value.name(), String::as_str).to_owned().into()))
+    }
+}
+
+/// The value at the end of `path`. It is null if that or a message on the way is unset and can tell.
+pub(super) fn leaf(
+    message: &DynamicMessage,
+    path: &[FieldDescriptor],
+    symbols: &Symbols,
+) -> Result<Cell<'static>, Error> {
+    let [field, rest @ ..] = path else { return whole(message, symbols) };
+    let has_default = field.field_descriptor_proto().default_value.is_some();
+    if field.supports_presence() && !has_default && !message.has_field(field) {
+        return Ok(Cell::Null);
+    }
+    match &*message.get_field(field) {
+        Value::Message(inner) => leaf(inner, rest, symbols),
+        value => cell(value, &field.kind(), symbols),
+    }
+}
+
+fn cell(value: &Value, kind: &Kind, symbols: &Symbols) -> Result<Cell<'static>, Error> {
+    Ok(match value {
+        Value::Bool(value) => Cell::Bool(*value),
+        Value::I32(value) => Cell::Int((*value).into()),
+        Value::I64(value) => Cell::Int((*value).into()),
+        Value::U32(value) => Cell::Int((*value).into()),
+        Value::U64(value) => Cell::Int((*value).into()),
+        Value::F32(value) => Cell::Float((*value).into()),
+        Value::F64(value) => Cell::Float(*value),
+        Value::String(text) => Cell::Text(text.clone().into()),
+        Value::Bytes(bytes) => typed::binary(bytes).into_owned(),
+        Value::EnumNumber(number) => kind.as_enum().map_or(Ok(Cell::Null), |of| symbols.cell(of, *number))?,
+        Value::Message(message) => whole(message, symbols)?,
+        Value::List(items) => Cell::List(items.iter().map(|item| cell(item, kind, symbols)).collect::<Result<_, _>>()?),
+        // No field takes a map.
+        Value::Map(_) => Cell::Binary,
+    })
+}
+
+fn whole(message: &DynamicMessage, symbols: &Symbols) -> Result<Cell<'static>, Error> {
+    const SECOND: i128 = 1_000_000_000;
+    let descriptor = message.descriptor();
+    let part = |number| message.get_field_by_number(number).unwrap_or(Cow::Owned(Value::Bool(false)));
+    let int = |number| part(number).as_i64().or_else(|| part(number).as_i32().map(i64::from)).unwrap_or(0);
+    let fields = Vec::from_iter(descriptor.fields());
+    Ok(match (Known::of(&descriptor), &fields[..]) {
+        (Some(Known::Time), _) => Cell::Nanos(i128::from(int(1)) * SECOND + i128::from(int(2))),
+        (Some(Known::TimeOfDay), _) => {
+            Cell::Nanos(i128::from(int(1) * 3600 + int(2) * 60 + int(3)) * SECOND + i128::from(int(4)))
+        }
+        (Some(Known::Date), _) => {
+            let nanos = time::nanos(&format!("{:04}-{:02}-{:02}", int(1), int(2), int(3)));
+            Cell::Nanos(nanos.ok_or_else(|| damaged("a date is incomplete or impossible"))?)
+        }
+        (Some(Known::PackedDecimal), _) => {
+            let decimal = part(1).as_bytes().and_then(|digits| typed::packed_decimal(digits, int(3)));
+            decimal.ok_or_else(|| damaged("a decimal has over 64 bytes or 127 places"))?
+        }
+        // An empty one is zero.
+        (Some(Known::TextDecimal), _) => {
+            Cell::Decimal(part(1).as_str().filter(|it| !it.is_empty()).unwrap_or("0").to_owned().into())
+        }
+        (Some(Known::Wrapper), [_]) => leaf(message, &fields, symbols)?,
+        // A list of lists needs such a message around each inner list.
+        (_, [only]) if only.is_list() => leaf(message, &fields, symbols)?,
+        _ => {
+            let symbols = Symbols::Names(Vec::new());
+            let members =
+                fields.chunks(1).map(|it| Ok((it[0].name().to_owned(), leaf(message, it, &symbols)?.into_json())));
+            Cell::Nested(Cow::Owned(members.collect::<Result<Map<_, _>, Error>>()?.into()))
+        }
+    })
+}

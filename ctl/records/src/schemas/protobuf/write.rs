@@ -1,0 +1,94 @@
+//! A message as a Protobuf message of a given type.
+
+use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value as Proto};
+use serde_json::Value;
+
+use super::known::{Known, is_variant};
+use crate::error::Error;
+use crate::schemas::invalid;
+use crate::schemas::output::{self, Found, Output, misfit};
+use crate::schemas::wanted::join;
+
+pub(super) fn message(of: &MessageDescriptor, output: &Output<'_>, outer: &str) -> Result<DynamicMessage, Error> {
+    let mut whole = DynamicMessage::new(of.clone());
+    for field in of.fields() {
+        let path = join(outer, field.name());
+        let value = match (output.find(&path)?, field.kind()) {
+            (Found::Value(value, unit), _) => convert(&field, value, unit, &path)?,
+            (Found::Group, Kind::Message(inner)) if !field.is_list() => Proto::Message(message(&inner, output, &path)?),
+            // A field that cannot be unset would read as a zero that was never published.
+            (Found::Absent, _) if field.cardinality() == Cardinality::Repeated => continue,
+            (Found::Absent, _) if field.supports_presence() && field.cardinality() != Cardinality::Required => continue,
+            _ => return Err(output.lacks(&path)),
+        };
+        if field.containing_oneof().is_some_and(|oneof| oneof.fields().any(|rival| whole.has_field(&rival))) {
+            return Err(invalid(format_args!("the message has values for two fields of the oneof with `{path}`")));
+        }
+        whole.try_set_field(&field, value).map_err(invalid)?;
+    }
+    Ok(whole)
+}
+
+fn convert(field: &FieldDescriptor, value: &Value, unit: Option<i128>, path: &str) -> Result<Proto, Error> {
+    let kind = field.kind();
+    let one = |value: &Value| match (&kind, value) {
+        (Kind::Message(inner), Value::Object(object)) => {
+            message(inner, &Output::of_object(object), "").map(Proto::Message).map_err(|error| error.at(path))
+        }
+        (Kind::Message(inner), _) => {
+            known(inner, value, unit, path).ok_or_else(|| misfit(path, value, inner.full_name()))
+        }
+        _ => scalar(&kind, value).ok_or_else(|| misfit(path, value, format_args!("{kind:?}"))),
+    };
+    match value {
+        Value::Array(items) if field.is_list() => items.iter().map(one).collect::<Result<_, _>>().map(Proto::List),
+        _ if field.is_list() || field.is_map() => Err(misfit(path, value, "a repeated field")),
+        _ => one(value),
+    }
+}
+
+/// A message that stands for one value, or for one list.
+fn known(of: &MessageDescriptor, value: &Value, unit: Option<i128>, path: &str) -> Option<Proto> {
+    const SECOND: i128 = 1_000_000_000;
+    let parts = match Known::of(of) {
+        Some(Known::Time) => {
+            let nanos: i128 = output::ticks(value, Some(unit?), 1)?;
+            // Both parts of a duration have its sign, and the nanoseconds of a timestamp count forwards.
+            let seconds = if of.name() == "Duration" { nanos / SECOND } else { nanos.div_euclid(SECOND) };
+            vec![Proto::I64(seconds.try_into().ok()?), Proto::I32((nanos - seconds * SECOND) as i32)]
+        }
+        Some(Known::TextDecimal) => vec![Proto::String(output::text(value)?)],
+        Some(Known::PackedDecimal) => {
+            let (scale, (digits, count)) =
+                (0..39).find_map(|scale| Some((scale, output::packed_decimal(value, scale)?)))?;
+            vec![Proto::Bytes(digits.into()), Proto::U32(count), Proto::I32(scale as i32)]
+        }
+        _ if of.fields().len() == 1 => {
+            let is_plain = |only: &FieldDescriptor| only.is_list() || only.kind().as_message().is_none();
+            vec![convert(&of.fields().find(is_plain)?, value, unit, path).ok()?]
+        }
+        _ => return None,
+    };
+    let mut whole = DynamicMessage::new(of.clone());
+    of.fields().zip(parts).try_for_each(|(field, part)| whole.try_set_field(&field, part)).ok()?;
+    Some(Proto::Message(whole))
+}
+
+fn scalar(kind: &Kind, value: &Value) -> Option<Proto> {
+    Some(match kind {
+        Kind::Double => Proto::F64(output::double(value)?),
+        Kind::Float => Proto::F32(output::single(value)?),
+        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Proto::I32(output::integer(value)?),
+        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Proto::I64(output::integer(value)?),
+        Kind::Uint32 | Kind::Fixed32 => Proto::U32(output::integer(value)?),
+        Kind::Uint64 | Kind::Fixed64 => Proto::U64(output::integer(value)?),
+        Kind::Bool => Proto::Bool(value.as_bool()?),
+        Kind::String => Proto::String(output::text(value)?),
+        Kind::Bytes => Proto::Bytes(value.as_str()?.to_owned().into()),
+        Kind::Enum(of) => Proto::EnumNumber(match value.as_str() {
+            Some(variant) => of.values().find(|it| is_variant(of, it.name(), variant))?.number(),
+            None => output::integer(value)?,
+        }),
+        Kind::Message(_) => return None,
+    })
+}

@@ -1,0 +1,67 @@
+//! Which values of a schema are wanted. Nested records are flattened to names such as `outer.inner`, as in Parquet.
+
+use super::invalid;
+use crate::error::Error;
+use crate::layout::Kind;
+use crate::read::Column;
+use crate::{Encoder, names};
+
+/// Records nested deeper are not looked into.
+const DEPTH_MAX: usize = 16;
+/// Values of one schema, after flattening.
+pub(super) const LEAVES_MAX: usize = 10_000;
+
+pub(crate) struct Wanted<'a> {
+    /// `None`: the one value of a key.
+    columns: Option<&'a [Column]>,
+    /// For each column, the type of its field or of that one's innermost items.
+    kinds: Vec<Option<&'a Kind>>,
+}
+
+fn innermost(kind: &Kind) -> &Kind {
+    match kind {
+        Kind::Array { element, .. } | Kind::Vector { element, .. } => innermost(element),
+        other => other,
+    }
+}
+
+pub(super) fn join(outer: &str, inner: &str) -> String {
+    if outer.is_empty() { inner.to_owned() } else { format!("{outer}.{inner}") }
+}
+
+impl<'a> Wanted<'a> {
+    pub(super) fn of(encoder: &'a Encoder) -> Self {
+        let fields = encoder.layout.fields.iter().map(|field| Some(innermost(&field.kind)));
+        Self { columns: Some(encoder.columns()), kinds: [None].into_iter().chain(fields).collect() }
+    }
+
+    pub(crate) const fn columns(columns: &'a [Column]) -> Self {
+        Self { columns: Some(columns), kinds: Vec::new() }
+    }
+
+    pub(super) const fn key() -> Self {
+        Self { columns: None, kinds: Vec::new() }
+    }
+
+    pub(super) fn kind(&self, column: usize) -> Option<&'a Kind> {
+        self.kinds.get(column).copied().flatten()
+    }
+
+    /// Whether a column may lie inside the record of this name. This also ends the flattening of a recursive type.
+    pub(super) fn leads_into(&self, name: &str, depth: usize) -> bool {
+        let start = String::from_iter(names::letters(name));
+        let is_inside = |spelling: &str| {
+            String::from_iter(names::letters(spelling)).strip_prefix(&start).is_some_and(|rest| !rest.is_empty())
+        };
+        depth == 0 || depth < DEPTH_MAX && self.columns.into_iter().flatten().flat_map(Column::spellings).any(is_inside)
+    }
+
+    /// For each column, its place among the names of a schema's values.
+    pub(super) fn bind(&self, leaves: &[String]) -> Result<Vec<Option<usize>>, Error> {
+        match self.columns {
+            Some(columns) => names::bind(leaves, columns),
+            None if leaves.len() == 1 => Ok(vec![Some(0)]),
+            None => Err(invalid(format_args!("a key needs one field, and its schema has {}", names::list(leaves)))),
+        }
+    }
+}

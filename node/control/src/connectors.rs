@@ -1,0 +1,55 @@
+//! What running connectors tell the leader about themselves, for the console and `connector status`.
+//!
+//! Nothing of this is stored or acted on. A new leader knows every connector again after one interval.
+
+/// How often a connector reports.
+pub const REPORT_INTERVAL_MS: u64 = 2_000;
+
+wire! {
+    /// A connector's own account of its condition. The counts are since its process started.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct ConnectorReport {
+        /// Its name in its tenant.
+        pub name: String,
+        /// The set that it writes or the topic that it reads. Only certificates that reach it see the report.
+        pub end: String,
+        /// Whether `end` is a set.
+        pub is_source: bool,
+        /// Both ends, in words.
+        pub route: String,
+        /// As in its status, or `stopped` or `failed` from a process that exits. `silent` if its reports have ceased.
+        pub state: String,
+        /// Why it is not running freely.
+        pub reason: Option<String>,
+        /// Input offsets that are not stored at the destination yet.
+        pub lag: Option<u64>,
+        /// Messages that it has passed on.
+        pub delivered: u64,
+        /// Records that went to the dead-letter topic.
+        pub dead_letters: u64,
+        /// How old the report is. The coordinator sets it.
+        pub age_ms: u64,
+    }
+}
+
+wire! {
+    /// A request about the connectors of the caller's tenant. Both are answered with [`AdminReply::Connectors`](crate::AdminReply).
+    pub enum ConnectorVerb {
+        /// Replaces the last report of that name. The answer is empty.
+        Report(ConnectorReport),
+        /// The latest reports, by name.
+        List,
+    }
+}
+
+impl ConnectorVerb {
+    /// The verb whose roles may make this request.
+    #[must_use]
+    pub const fn verb(&self) -> crate::Verb {
+        match self {
+            Self::Report(_) => crate::Verb::KeepSession,
+            Self::List => crate::Verb::Status,
+        }
+    }
+}
