@@ -23,7 +23,7 @@ RUN ln -s "/usr/lib/$(cc -print-multiarch)" /openssl
 ENV OPENSSL_STATIC=1 OPENSSL_LIB_DIR=/openssl OPENSSL_INCLUDE_DIR=/usr/include
 
 FROM operator AS source
-RUN cargo install --locked --root /out --path /src/ringfleet/ctl --features grpc,kafka
+RUN cargo install --locked --root /out --path /src/ringfleet/ctl --features avro,grpc,kafka,protobuf
 
 # The crate lies beside the Ringfleet source, so a dependency on ../ringfleet/ctl/sdk resolves.
 FROM operator AS app

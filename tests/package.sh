@@ -100,7 +100,7 @@ git_url() {
 
 features() {
     local feature
-    for feature in "" actix demo grpc otlp parquet s3 top webhook; do
+    for feature in "" actix avro demo grpc otlp parquet protobuf s3 top webhook; do
         cargo clippy -p ringfleet -p ringfleet-api-tests --no-default-features --features "$feature" -- -D warnings
     done
     for feature in "" node parquet; do

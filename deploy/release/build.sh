@@ -2,7 +2,7 @@
 # Builds the files of a release for this machine's architecture: an archive of the command, a wheel that carries it too, and SHA256SUMS.
 #
 # Usage: build.sh [--profile NAME] [--features LIST] [--binary FILE] [--wheel FILE] FOLDER
-#   --profile, --features   for Cargo; the profile is `release` by default
+#   --profile, --features   for Cargo; by default `release`, and avro,grpc,kafka,protobuf
 #   --binary                a `ringfleet` that is built already
 #   --wheel                 a wheel of ctl/python that is built already
 #
@@ -14,7 +14,7 @@ fail() {
     exit 2
 }
 
-profile=release features="" binary="" wheel=""
+profile=release features=avro,grpc,kafka,protobuf binary="" wheel=""
 while (($# > 1)); do
     case "$1" in
     --profile) profile=$2 ;;
@@ -36,6 +36,13 @@ trap 'rm -rf "$scratch"' EXIT
 cd "$repository"
 
 if [[ -z "$binary" ]]; then
+    if [[ "$features" == *kafka* ]]; then
+        # Linked in, because manylinux has no OpenSSL and distributions differ in theirs.
+        OPENSSL_LIB_DIR=${OPENSSL_LIB_DIR:-$(pkg-config --variable libdir openssl)} || fail "Kafka needs pkg-config and OpenSSL"
+        OPENSSL_INCLUDE_DIR=${OPENSSL_INCLUDE_DIR:-$(pkg-config --variable includedir openssl)}
+        [[ -f "$OPENSSL_LIB_DIR/libssl.a" ]] || fail "$OPENSSL_LIB_DIR has no libssl.a; install OpenSSL's static libraries"
+        export OPENSSL_STATIC=1 OPENSSL_LIB_DIR OPENSSL_INCLUDE_DIR
+    fi
     cargo build --locked -p ringfleet --bin ringfleet --profile "$profile" --features "$features"
     binary=$(realpath -e "${CARGO_TARGET_DIR:-target}/${profile/#dev/debug}/ringfleet")
 fi

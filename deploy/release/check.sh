@@ -13,6 +13,10 @@ cd "$scratch"
 echo "-- the archive"
 mkdir archive
 tar -xzf "$release"/*.tar.gz --strip-components 1 -C archive
+if ldd archive/ringfleet | grep -E 'lib(ssl|crypto)\.so'; then
+    echo "error: the command needs the system's OpenSSL" >&2
+    exit 1
+fi
 bash -n archive/completions/ringfleet.bash
 archive/ringfleet demo "${@:2}"
 

@@ -138,9 +138,9 @@ def pipelines(args: argparse.Namespace) -> Figures:
     flight = by("operation", bench(args, "flight")["rows"])
     yield against_its_baseline(flight["Flight DoPut"], "Flight `DoPut`", "`tell_columns`")
     yield against_its_baseline(flight["Flight DoGet"], "Flight `DoGet`", "the client's `export`")
-    small, large = json.loads(subprocess.check_output([args.bench_kafka, "--json"]))
-    for row in (small, large):
-        yield Figure(f"Kafka source, {row['records']:,} records", row["per_second"], "records/s", "bare consumer", row["bare_per_second"])
+    small, large, _, avro = json.loads(subprocess.check_output([args.bench_kafka, "--json"]))
+    for name, row in (("Avro", avro), ("JSON", large)):
+        yield Figure(f"Kafka source, {name}", row["per_second"], "records/s", "bare consumer", row["bare_per_second"])
     yield Figure("Its peak memory", large["peak_kib"] / 1024, "MiB", "a tenth of the records", small["peak_kib"] / 1024)
     for row in bench(args, "topics", "--duration", "5s"):
         name = f"A durable topic that gets one message in {row['one_in']}"

@@ -16,6 +16,8 @@ mod files;
 mod key_texts;
 mod node;
 mod producers;
+#[cfg(feature = "schemas")]
+mod schemas;
 mod spans;
 mod table_files;
 mod text;

@@ -1,6 +1,5 @@
 //! The Kafka broker of a test, with a client to write and read it.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -15,7 +14,10 @@ use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use ringfleet_env::Env;
 use ringfleet_tests::cluster::PATIENCE;
 
-const VARIABLE: &str = "RINGFLEET_TEST_KAFKA";
+use crate::apache::Apache;
+
+/// A record that adds 1 to a counter.
+pub const ONE: &[u8] = br#"{"amount": 1}"#;
 
 pub struct Broker {
     env: Env,
@@ -23,17 +25,22 @@ pub struct Broker {
     producer: BaseProducer,
     /// It serves aborted records, forgets the offsets of transactions, and keeps 5 MiB of each partition.
     pub mock: Option<MockCluster<'static, DefaultProducerContext>>,
+    apache: Option<Apache>,
 }
 
 impl Broker {
-    /// The one that the environment names, or else a mock.
-    pub fn start(env: &Env) -> Result<Self> {
-        let Ok(address) = std::env::var(VARIABLE) else {
-            return Self::mock(env);
-        };
-        let is_loopback = address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
-        ensure!(is_loopback, "{VARIABLE} must be a loopback IP:PORT");
-        Self::at(env, address, None)
+    /// One broker of Apache Kafka.
+    pub async fn start(env: &Env) -> Result<Self> {
+        Self::apache(env, 1).await
+    }
+
+    pub async fn apache(env: &Env, brokers: usize) -> Result<Self> {
+        let apache = Apache::start(env, brokers).await?;
+        Self::at(env, apache.address(), None).map(|broker| Self { apache: Some(apache), ..broker })
+    }
+
+    pub fn servers(&mut self) -> &mut Apache {
+        self.apache.as_mut().expect("it is not a mock")
     }
 
     /// For tests that inject faults.
@@ -51,21 +58,45 @@ impl Broker {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", &address).set("enable.idempotence", "true").set("compression.type", "lz4");
         let producer = config.set("reconnect.backoff.max.ms", "200").create()?;
-        Ok(Self { env: env.clone(), address, producer, mock })
+        Ok(Self { env: env.clone(), address, producer, mock, apache: None })
     }
 
     /// Creates a topic, and returns its name, which no earlier run has used.
     pub async fn topic(&self, stem: &str, partitions: i32) -> Result<String> {
         let name = format!("{stem}-{:08x}", self.env.random_u64() as u32);
+        self.topic_named(&name, partitions).await.map(|()| name)
+    }
+
+    /// Every broker has a replica.
+    pub async fn topic_named(&self, name: &str, partitions: i32) -> Result<()> {
+        let replicas = self.apache.as_ref().map_or(1, Apache::count);
+        self.create(NewTopic::new(name, partitions, TopicReplication::Fixed(replicas as i32))).await
+    }
+
+    /// Waits while a deleted topic still has the name.
+    pub async fn create(&self, topic: NewTopic<'_>) -> Result<()> {
         if let Some(mock) = &self.mock {
-            mock.create_topic(&name, partitions, 1)?;
-            return Ok(name);
+            return Ok(mock.create_topic(topic.name, topic.num_partitions, 1)?);
         }
-        let admin: AdminClient<DefaultClientContext> =
-            ClientConfig::new().set("bootstrap.servers", &self.address).create()?;
-        let topic = NewTopic::new(&name, partitions, TopicReplication::Fixed(1));
-        let created = admin.create_topics([&topic], &AdminOptions::new()).await?.remove(0);
-        created.map_err(|(name, code)| anyhow!("creating {name}: {code}"))
+        let deadline = self.env.now() + PATIENCE;
+        loop {
+            match self.admin()?.create_topics([&topic], &AdminOptions::new()).await?.remove(0) {
+                Err((_, RDKafkaErrorCode::TopicAlreadyExists)) if self.env.now() < deadline => {}
+                created => return created.map(drop).map_err(|(name, code)| anyhow!("creating {name}: {code}")),
+            }
+        }
+    }
+
+    pub fn admin(&self) -> Result<AdminClient<DefaultClientContext>> {
+        Ok(ClientConfig::new().set("bootstrap.servers", &self.address).create()?)
+    }
+
+    /// A producer that has fenced all earlier ones with this ID.
+    pub fn transactional(&self, id: &str) -> Result<BaseProducer> {
+        let producer: BaseProducer =
+            ClientConfig::new().set("bootstrap.servers", &self.address).set("transactional.id", id).create()?;
+        producer.init_transactions(PATIENCE)?;
+        Ok(producer)
     }
 
     /// The `kafka` map of a manifest. The group is named like the topic.
@@ -75,7 +106,17 @@ impl Broker {
 
     /// Queues a record.
     pub fn send(&self, topic: &str, partition: i32, key: &str, value: Option<&[u8]>) -> Result<()> {
-        let mut record = BaseRecord::<str, [u8]>::to(topic).partition(partition).key(key);
+        self.send_bytes(topic, partition, key.as_bytes(), value)
+    }
+
+    /// Writes so many records that add 1 to the counter 7.
+    pub fn add(&self, topic: &str, partition: i32, count: usize) -> Result<()> {
+        (0..count).try_for_each(|_| self.send(topic, partition, "7", Some(ONE)))?;
+        self.flush()
+    }
+
+    pub fn send_bytes(&self, topic: &str, partition: i32, key: &[u8], value: Option<&[u8]>) -> Result<()> {
+        let mut record = BaseRecord::<[u8], [u8]>::to(topic).partition(partition).key(key);
         record.payload = value;
         while let Err((error, unsent)) = self.producer.send(record) {
             ensure!(error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), error);
@@ -106,6 +147,8 @@ impl Broker {
         while ended.len() < partitions as usize {
             match consumer.poll(PATIENCE).context("the broker does not answer")? {
                 Err(KafkaError::PartitionEOF(partition)) => _ = ended.insert(partition),
+                // A broker that was killed.
+                Err(KafkaError::MessageConsumption(RDKafkaErrorCode::BrokerTransportFailure)) => {}
                 record => records.push(record?.detach()),
             }
         }

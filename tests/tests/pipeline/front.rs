@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 
@@ -18,23 +18,16 @@ const AUTHENTICATION_FAILED: u8 = 58;
 
 /// Writes `kafka-ca.crt`, `kafka.crt` and `kafka.key` for the client, and returns the address to use in place of `broker`.
 pub fn start(broker: SocketAddr, folder: &Path, user: &str, password: &str) -> Result<SocketAddr> {
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    authority.distinguished_name.push(DnType::CommonName, "test CA");
-    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
-    let key = KeyPair::generate()?;
-    let leaf = CertificateParams::new(["127.0.0.1".to_owned()])?.signed_by(&key, &authority)?;
-    for (name, pem) in
-        [("kafka-ca.crt", authority.pem()), ("kafka.crt", leaf.pem()), ("kafka.key", key.serialize_pem())]
-    {
-        std::fs::write(folder.join(name), pem)?;
-    }
+    let (authority, own) = crate::tls::write(folder)?;
     let (provider, mut roots) = (Arc::new(rustls::crypto::ring::default_provider()), RootCertStore::empty());
-    roots.add(authority.der().clone())?;
+    roots.add(CertificateDer::from_pem_slice(authority.as_bytes())?)?;
     let tls = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build()?)
-        .with_single_cert(vec![leaf.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into()))?;
+        .with_single_cert(
+            vec![CertificateDer::from_pem_slice(own.as_bytes())?],
+            PrivateKeyDer::from_pem_slice(own.as_bytes())?,
+        )?;
     let (listener, tls) = (TcpListener::bind("127.0.0.1:0")?, Arc::new(tls));
     let (address, token) = (listener.local_addr()?, format!("\0{user}\0{password}"));
     std::thread::spawn(move || {

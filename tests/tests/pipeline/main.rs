@@ -1,17 +1,26 @@
 //! Connectors between real processes and a Kafka broker on loopback.
 //!
-//! The broker is librdkafka's mock, unless `RINGFLEET_TEST_KAFKA` names another as `127.0.0.1:PORT`.
+//! The broker is Apache Kafka, or librdkafka's mock where a test injects faults. `.ci/run --full pipeline` installs what they need.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
+mod apache;
 mod broker;
 mod front;
+#[allow(dead_code, reason = "the black-box tests use the rest")]
+#[path = "../blackbox/durability/minio.rs"]
+mod minio;
 mod outputs;
+mod python;
 mod rig;
+mod tls;
 
 mod full_pipeline {
+    mod formats;
+    mod history;
     mod kills;
     mod outages;
+    mod partitions;
     mod security;
     mod sinks;
     mod source;

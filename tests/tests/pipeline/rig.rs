@@ -10,6 +10,7 @@ use ringfleet::local::LocalConfig;
 use ringfleet_actors::counter::{Count, Counter, Read};
 use ringfleet_env::Env;
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ringfleet-under-test");
@@ -164,8 +165,12 @@ impl Process {
         Ok(self.log())
     }
 
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+    }
+
     pub async fn terminate(self) -> Result<String> {
-        rustix::process::kill_process(rustix::process::Pid::from_child(&self.child), rustix::process::Signal::TERM)?;
+        self.signal(Signal::TERM)?;
         self.exits(0).await
     }
 }

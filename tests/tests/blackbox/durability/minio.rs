@@ -1,11 +1,11 @@
 //! A MinIO server on the loopback interface.
 
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use ringfleet::local::LocalConfig;
+use ringfleet::local::{Host, LocalConfig};
 use ringfleet_env::Env;
 use ringfleet_tests::cluster::PATIENCE;
 use rustix::process::{Pid, Signal, kill_process};
@@ -47,13 +47,22 @@ impl Minio {
         Ok(kill_process(Pid::from_child(&self.server), signal)?)
     }
 
+    /// What a client needs to reach it, and nothing else.
+    pub fn variables(&self) -> [(&'static str, String); 5] {
+        [
+            ("AWS_ENDPOINT", format!("http://{}", self.address)),
+            ("AWS_ALLOW_HTTP", "true".to_owned()),
+            ("AWS_REGION", "us-east-1".to_owned()),
+            ("AWS_ACCESS_KEY_ID", USER.to_owned()),
+            ("AWS_SECRET_ACCESS_KEY", PASSWORD.to_owned()),
+        ]
+    }
+
     /// Makes it the store of a cluster. The processes get this endpoint and these keys, and no other environment and no CA roots.
     pub fn serve(&self, config: &mut LocalConfig) {
-        let settings = format!(
-            "env -i SSL_CERT_FILE=/dev/null AWS_ENDPOINT=http://{} AWS_ALLOW_HTTP=true AWS_REGION=us-east-1 AWS_ACCESS_KEY_ID={USER} AWS_SECRET_ACCESS_KEY={PASSWORD}",
-            self.address
-        );
-        let host = super::host(&settings.split(' ').collect::<Vec<_>>());
+        let variables = self.variables().map(|(name, value)| format!("{name}={value}"));
+        let wrap = ["env", "-i", "SSL_CERT_FILE=/dev/null"].map(str::to_owned).into_iter().chain(variables).collect();
+        let host = Host { ip: Ipv4Addr::LOCALHOST.into(), proxy_ip: Ipv4Addr::LOCALHOST.into(), wrap };
         config.hosts = vec![host; usize::from(config.coordinators + config.nodes)];
         config.node_args = vec!["--store".to_owned(), format!("s3://{BUCKET}/test")];
     }

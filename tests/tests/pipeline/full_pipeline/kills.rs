@@ -1,4 +1,4 @@
-//! Kafka to `txmon` to all three sinks, while nodes, coordinators and the connectors are killed.
+//! Kafka to `txmon` to all three sinks, while nodes, coordinators, brokers and the connectors are killed.
 //!
 //! No sweep is sent, so the alerts are those of velocity and structuring, which depend only on one account's own events.
 
@@ -22,6 +22,7 @@ use crate::rig::{Process, Rig, manifest, run, set, sink, source};
 
 const ALERTS: &str = "txmon.alerts";
 const PARTITIONS: i32 = 8;
+const BROKERS: usize = 3;
 const LEASE_MS: u32 = 1500;
 /// The input of a round arrives in so many pieces, and each kill follows a random one of them.
 const PIECES: usize = 20;
@@ -62,14 +63,14 @@ struct Pipeline {
 }
 
 impl Pipeline {
-    async fn start(env: &Env, durability: &str) -> Result<Self> {
+    async fn start(env: &Env, durability: &str, brokers: usize) -> Result<Self> {
         let sets =
             ["txmon.account", "txmon.case", "txmon.desk"].map(|name| set(name, &format!("durability: {durability}")));
         let sets = sets.concat() + &manifest("Topic", ALERTS, "");
         let rig = Rig::start(env, &sets, |config| {
             (config.coordinators, config.nodes, config.lease_ms) = (3, 3, Some(LEASE_MS));
         });
-        let (rig, broker, webhook) = (rig.await?, Broker::start(env)?, Webhook::start()?);
+        let (rig, broker, webhook) = (rig.await?, Broker::apache(env, brokers).await?, Webhook::start()?);
         let (input, output) = (broker.topic("payments", PARTITIONS).await?, broker.topic("alerts", PARTITIONS).await?);
         let manifests = [
             source("in", &format!("kafka: {}, set: txmon.account, message: Posted", broker.spec(&input))),
@@ -96,7 +97,7 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Kills a node with shards, a coordinator (mostly the leader) and the connectors, each at a random moment of the input.
+    /// Kills a node with shards, a coordinator (mostly the leader), a broker and the connectors, each at a random moment of the input.
     async fn round(&mut self, ledger: &Ledger, round: usize, rounds: usize) -> Result<()> {
         let (env, client) = (self.rig.env.clone(), self.rig.cluster.client.clone());
         let pick = |count: usize| env.random_below(count as u64) as usize;
@@ -107,12 +108,15 @@ impl Pipeline {
         let node = node.unwrap_or_else(|| self.rig.cluster.names(Kind::Node).remove(pick(3)));
         let any = self.rig.cluster.names(Kind::Coordinator).remove(pick(3));
         let coordinator = if pick(2) == 0 { self.rig.cluster.leader().await.unwrap_or(any) } else { any };
-        let moments = [pick(PIECES), pick(PIECES), pick(PIECES)];
+        let (moments, broker) = ([(); 4].map(|()| pick(PIECES)), pick(BROKERS));
         for piece in 0..PIECES {
             self.produce(ledger, round * PIECES + piece, rounds * PIECES)?;
             env.sleep(PIECE_INTERVAL.mul_f64(pick(200) as f64 / 100.0)).await;
             for (name, _) in [&node, &coordinator].into_iter().zip(moments).filter(|(_, moment)| *moment == piece) {
                 self.rig.cluster.local.kill(name).await?;
+            }
+            if piece == moments[3] {
+                self.broker.servers().kill(broker);
             }
             if piece == moments[2] {
                 let mut process = self.process.take().unwrap();
@@ -121,8 +125,10 @@ impl Pipeline {
                 self.process = Some(self.rig.connect(&self.manifests)?);
             }
         }
+        self.broker.servers().launch(broker)?;
         self.broker.flush()?;
         self.rig.cluster.local.start_all()?;
+        self.broker.servers().serves(broker).await?;
         self.rig.cluster.local.wait_ready(env.now() + PATIENCE).await?;
         // The next kills must meet a pipeline that works, not one that is still down from these.
         let has_moved = async || Ok(client.topic(ALERTS, PATIENCE).await?.end > end);
@@ -163,7 +169,7 @@ impl Pipeline {
             records.push(value);
         }
         let repeats = [repeats(&records, &alerts).context("Kafka")?, repeats(&self.webhook.inbox().accepted, &alerts)?];
-        ensure!(self.broker.mock.is_some() || repeats[0] == 0, "Kafka has {} alerts twice", repeats[0]);
+        ensure!(repeats[0] == 0, "Kafka has {} alerts twice", repeats[0]);
         println!("{} alerts; repeated at the same offset in Kafka and at the webhook: {repeats:?}", alerts.len());
         alerts.sort();
         Ok(alerts)
@@ -187,7 +193,7 @@ fn repeats(events: &[Value], alerts: &[Alert]) -> Result<usize> {
 async fn survive(env: &Env, durability: &str, rounds: usize) -> Result<()> {
     let ledger = ledger()?;
     let undisturbed = {
-        let pipeline = Pipeline::start(env, durability).await?;
+        let pipeline = Pipeline::start(env, durability, 1).await?;
         pipeline.produce(&ledger, 0, 1)?;
         pipeline.broker.flush()?;
         let alerts = pipeline.alerts(&ledger).await.with_context(|| pipeline.process().log());
@@ -199,7 +205,7 @@ async fn survive(env: &Env, durability: &str, rounds: usize) -> Result<()> {
     });
     ensure!(undisturbed.iter().cloned().eq(serial), "the undisturbed run differs from the serial program");
 
-    let (mut pipeline, started) = (Pipeline::start(env, durability).await?, env.now());
+    let (mut pipeline, started) = (Pipeline::start(env, durability, BROKERS).await?, env.now());
     let disturbed = async {
         for round in 0..rounds {
             pipeline.round(&ledger, round, rounds).await.with_context(|| format!("round {round}"))?;

@@ -28,6 +28,7 @@ fn a_source_waits_for_its_broker_and_for_the_cluster() {
 
         mock.broker_down(1)?;
         process.reports("in", "retrying", "looking up Kafka topic").await?;
+        process.reports("in", "retrying", &broker.address).await?;
         ensure!(process.page("/readyz").await.is_err() && process.page("/livez").await.is_ok());
         let table = rig.ctl(&format!("connector status {}", process.address))?;
         ensure!(table.contains("retrying") && table.contains(&broker.address), "{table}");

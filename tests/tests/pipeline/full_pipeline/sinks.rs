@@ -3,15 +3,19 @@
 use std::ops::Range;
 
 use anyhow::{Result, ensure};
+use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use rdkafka::consumer::{CommitMode, Consumer};
+use rdkafka::producer::{BaseRecord, Producer as _};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use rdkafka::{Message, Offset};
 use ringfleet_client::topics::Start;
 use ringfleet_env::Env;
 use ringfleet_tests::cluster::PATIENCE;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::broker::{Broker, header, list};
+use crate::minio::Minio;
 use crate::outputs::parquet_rows;
 use crate::rig::{Rig, manifest, run, set, sink};
 
@@ -106,6 +110,79 @@ fn kafka_resumes_at_the_offset_in_its_group_and_repeats_a_refused_transaction() 
         ensure!(process.caught_up("out", 5).await?["retries"].as_u64() >= Some(1));
         // A real broker hides the aborted copy.
         ensure!(offsets()? == [6, 7, 8, 9, 10, 10]);
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "full tier: pipeline"]
+fn kafka_fences_an_old_sink_and_hides_its_open_transaction() {
+    run(async |env| {
+        let (rig, broker) = (notebook(&env).await?, Broker::start(&env).await?);
+        let topic = broker.topic("memos", 3).await?;
+        let manifest = sink("out", TOPIC, &format!("kafka: {}", broker.spec(&topic)));
+        let zombie = broker.transactional(&topic)?;
+        zombie.begin_transaction()?;
+        zombie.send(BaseRecord::to(&topic).key("ann").payload("half")).map_err(|(error, _)| error)?;
+        zombie.flush(PATIENCE)?;
+        publish(&rig, 0..10).await?;
+        let old = rig.connect(&manifest)?;
+        old.caught_up("out", 10).await?;
+        ensure!(zombie.commit_transaction(PATIENCE).is_err_and(|error| error.to_string().contains("fenced")));
+
+        // The old process has asked for the next messages, and writes them when it wakes.
+        old.signal(Signal::STOP)?;
+        publish(&rig, 10..20).await?;
+        forget_commits(&rig).await?;
+        let new = rig.connect(&manifest)?;
+        new.caught_up("out", 10).await?;
+        old.signal(Signal::CONT)?;
+        old.exits(1).await?;
+        publish(&rig, 20..30).await?;
+        new.caught_up("out", 20).await?;
+
+        // As a sink of another cluster with the same name would.
+        broker.transactional(&topic)?;
+        publish(&rig, 30..40).await?;
+        new.caught_up("out", 30).await?;
+        ensure!(
+            new.log().contains(&format!("fenced: another has opened the transactional ID `{topic}`")),
+            "{}",
+            new.log()
+        );
+        let offsets = Vec::from_iter(broker.read(&topic, 3)?.iter().map(|record| header(record, "ringfleet.offset")));
+        ensure!(offsets == Vec::from_iter((0..40).map(|offset| offset.to_string())), "{offsets:?}");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "full tier: pipeline"]
+fn parquet_on_s3_resumes_after_its_last_file() {
+    run(async |env| {
+        let (rig, minio) = (notebook(&env).await?, Minio::start(&env).await?);
+        let variables = minio.variables();
+        let variables = Vec::from_iter(variables.iter().map(|(name, value)| (*name, value.as_str())));
+        let manifest = sink("out", TOPIC, "parquet: {store: 's3://state/files', interval: 100ms, rows_max: 40}");
+        for (ids, count) in [(0..100, 100), (100..130, 30)] {
+            publish(&rig, ids).await?;
+            forget_commits(&rig).await?;
+            rig.connect_with(&manifest, &variables)?.caught_up("out", count).await?;
+        }
+        std::fs::create_dir(rig.path("copy"))?;
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let store = object_store::aws::AmazonS3Builder::new().with_bucket_name("state");
+        let store = variables.iter().try_fold(store, |store, (name, value)| {
+            name.to_lowercase().parse().map(|key| store.with_config(key, *value))
+        });
+        let store = store?.build()?;
+        for object in store.list_with_delimiter(Some(&"files/sinks/out".into())).await?.objects {
+            let bytes = store.get(&object.location).await?.bytes().await?;
+            std::fs::write(rig.path("copy").join(object.location.filename().unwrap()), bytes)?;
+        }
+        ensure!(
+            parquet_rows(&rig.path("copy"), &["id"])?.concat() == Vec::from_iter((0..130).map(|id| id.to_string()))
+        );
         Ok(())
     });
 }

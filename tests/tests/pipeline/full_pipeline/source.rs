@@ -7,14 +7,19 @@ use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 use arrow_ipc::writer::StreamWriter;
 use rdkafka::consumer::Consumer;
 use rdkafka::{Message, Offset};
+use ringfleet_env::Env;
 use ringfleet_tests::cluster::PATIENCE;
 
 use crate::broker::{Broker, header, list};
 use crate::rig::{Rig, run, set, source};
 
-const ONE: Option<&[u8]> = Some(br#"{"amount": 1}"#);
+const ONE: Option<&[u8]> = Some(crate::broker::ONE);
 
-fn into_counter(broker: &Broker, topic: &str, more: &str) -> String {
+pub async fn counters(env: &Env) -> Result<Rig> {
+    Rig::start(env, &set("counter", "durability: journal"), |_| {}).await
+}
+
+pub fn into_counter(broker: &Broker, topic: &str, more: &str) -> String {
     source("in", &format!("kafka: {}, set: counter, message: Add, {more}", broker.spec(topic)))
 }
 
@@ -23,7 +28,7 @@ fn into_counter(broker: &Broker, topic: &str, more: &str) -> String {
 fn each_record_counts_once_and_a_bad_one_stops_the_source_or_goes_to_the_dead_letter_topic() {
     run(async |env| {
         let (rig, broker) =
-            (Rig::start(&env, &set("counter", "durability: journal"), |_| {}).await?, Broker::start(&env)?);
+            (Rig::start(&env, &set("counter", "durability: journal"), |_| {}).await?, Broker::start(&env).await?);
         let (topic, dead) = (broker.topic("adds", 2).await?, broker.topic("dead", 1).await?);
         for value in [ONE, None, ONE, Some(br#"{"amount": "many"}"#), ONE, Some(b"\xff")] {
             broker.send(&topic, 1, "7", value)?;
@@ -49,6 +54,10 @@ fn each_record_counts_once_and_a_bad_one_stops_the_source_or_goes_to_the_dead_le
         let metrics = first.page("/metrics").await?;
         ensure!(metrics.contains("ringfleet_connector_lag{connector=\"in\",partition=\"1\"} 0\n"), "{metrics}");
 
+        let is_listed =
+            async || Ok(rig.ctl("connector status --check").is_ok_and(|table| table.contains("set:counter  running")));
+        rig.cluster.until("the connector's report", is_listed).await?;
+
         let second = rig.connect(&manifest)?;
         let log = first.exits(1).await?;
         ensure!(log.contains("error: running connector in: sending to the cluster"), "{log}");
@@ -73,7 +82,7 @@ fn arrow(users: &[&str], cents: &[i64]) -> Result<Vec<u8>> {
 fn arrow_rows_reach_text_keys_and_latest_counts_only_at_the_first_start() {
     run(async |env| {
         let rig = Rig::start(&env, &set("counter", "durability: snapshot, key_type: text"), |_| {}).await?;
-        let broker = Broker::start(&env)?;
+        let broker = Broker::start(&env).await?;
         let topic = broker.topic("batches", 2).await?;
         broker.send(&topic, 0, "", Some(&arrow(&["old"], &[1])?))?;
         broker.flush()?;
@@ -123,7 +132,7 @@ fn records_that_expired_unread_stop_the_source_unless_it_may_skip_them() {
 fn a_source_waits_at_a_full_shard_and_goes_on_when_the_limit_is_raised() {
     run(async |env| {
         let counters = |max_actors: u32| set("counter", &format!("durability: journal, max_actors: {max_actors}"));
-        let (rig, broker) = (Rig::start(&env, &counters(150), |_| {}).await?, Broker::start(&env)?);
+        let (rig, broker) = (Rig::start(&env, &counters(150), |_| {}).await?, Broker::start(&env).await?);
         let (topic, dead) = (broker.topic("adds", 2).await?, broker.topic("dead", 1).await?);
         (0..600).try_for_each(|key| broker.send(&topic, key % 2, &key.to_string(), ONE))?;
         broker.flush()?;
