@@ -11,6 +11,8 @@ use std::sync::{Mutex, PoisonError};
 
 /// Connectors of one tenant. A further one is refused, and runs without being shown.
 const CONNECTORS_MAX: usize = 256;
+/// Those of one set or topic, so that a certificate for it alone leaves room for others.
+const PER_END_MAX: usize = 128;
 const NAME_BYTES_MAX: usize = 64;
 const TEXT_BYTES_MAX: usize = 600;
 const SILENT_AFTER_MS: u64 = 8 * REPORT_INTERVAL_MS;
@@ -59,10 +61,13 @@ impl Connectors {
             let message = "the certificate does not reach the connector's set or topic".to_owned();
             return Err(Failure::refused(RefusalCode::BadRequest, message));
         }
+        let of_end = reports.values().filter(|(_, it)| (it.is_source, &it.end) == (report.is_source, &report.end));
         if [&report.name, &report.end, &report.state].iter().any(|name| name.len() > NAME_BYTES_MAX)
-            || known.is_none() && reports.len() >= CONNECTORS_MAX
+            || known.is_none() && (reports.len() >= CONNECTORS_MAX || of_end.count() >= PER_END_MAX)
         {
-            let message = format!("at most {CONNECTORS_MAX} connectors with names of {NAME_BYTES_MAX} bytes are shown");
+            let message = format!(
+                "at most {CONNECTORS_MAX} connectors are shown, {PER_END_MAX} for one set or topic, with names of {NAME_BYTES_MAX} bytes"
+            );
             return Err(Failure::refused(RefusalCode::LimitExceeded, message));
         }
         report.reason.iter_mut().chain([&mut report.route]).for_each(|text| *text = clip(text, TEXT_BYTES_MAX));
@@ -117,7 +122,9 @@ mod tests {
         assert_eq!(list((&shop, 1), SILENT_AFTER_MS + 1), ["a silent", "b failed"]);
         assert!(list((&shop, 1), FORGET_AFTER_MS).is_empty());
 
-        let taken = (0..300).filter(|at| board.serve((&shop, 1), report(&at.to_string(), "s", ""), 0).is_ok());
-        assert_eq!(taken.count(), CONNECTORS_MAX);
+        let taken = |set: &str| {
+            (0..300).filter(|at| board.serve((&shop, 1), report(&format!("{set}{at}"), set, ""), 0).is_ok()).count()
+        };
+        assert_eq!(["s", "t", "u"].map(taken), [PER_END_MAX, CONNECTORS_MAX - PER_END_MAX, 0]);
     }
 }

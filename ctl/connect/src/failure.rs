@@ -21,6 +21,12 @@ impl Failure {
     pub(crate) fn fatal(attempted: impl Display, cause: impl Display) -> Self {
         Self::Fatal(format!("{attempted}: {cause}"))
     }
+
+    /// Without the cause, which may quote a record.
+    pub(crate) fn attempted(&self) -> &str {
+        let (Self::Transient(text) | Self::Fatal(text)) = self;
+        text.split_once(": ").map_or(text, |(attempted, _)| attempted)
+    }
 }
 
 impl Display for Failure {

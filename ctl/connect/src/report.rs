@@ -43,7 +43,7 @@ impl Reporter<'_> {
         }
     }
 
-    /// The process exits, with this error if it has one.
+    /// The process exits, with this error if it has one. Viewers read it, so it must quote no key and no value.
     pub(crate) async fn finish(&self, error: Option<&str>) {
         self.report(Some((if error.is_some() { "failed" } else { "stopped" }, error)), LAST_TIMEOUT).await;
     }

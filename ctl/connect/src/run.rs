@@ -1,5 +1,6 @@
 //! Runs connectors side by side, and starts each again after a failure.
 
+use std::cell::OnceCell;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +73,7 @@ async fn run_until(
     let monitors: Arc<[Monitor]> = connectors.iter().map(|connector| Monitor::new(env, connector)).collect();
     let listener = listener.map(|it| BoundedTcp::new(env, it, HTTP_REQUEST_LIMIT, Arc::default())).transpose();
     let listener = listener.map_err(|error| CtlError::failed("serving the status", error))?;
-    let stopping = watch::Sender::new(false);
+    let (stopping, gist) = (watch::Sender::new(false), &OnceCell::new());
     let running = try_join_all(connectors.iter().zip(&*monitors).map(|(connector, monitor)| {
         let context = Context { env, options, name: &connector.name, monitor, stop: &stopping };
         async move {
@@ -83,7 +84,10 @@ async fn run_until(
                 Spec::Source(_) => Err(lacks("kafka")),
                 Spec::Sink(spec) => sink::run(&context, spec).await,
             };
-            ran.map_err(|failure| CtlError::failed(format_args!("running connector {}", connector.name), failure))
+            ran.map_err(|failure| {
+                gist.get_or_init(|| format!("{} ({}); its log has the cause", failure.attempted(), connector.name));
+                CtlError::failed(format_args!("running connector {}", connector.name), failure)
+            })
         }
     }));
     let serving = async {
@@ -111,7 +115,7 @@ async fn run_until(
         () = ticking => Ok(()),
         () = reporter.run() => Ok(()),
     };
-    reporter.finish(ran.as_ref().err().map(|error| error.text.as_str())).await;
+    reporter.finish(gist.get().map(String::as_str)).await;
     ran
 }
 

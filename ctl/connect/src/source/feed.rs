@@ -84,7 +84,7 @@ impl<'a> Feed<'a> {
     }
 
     async fn pass(&mut self, mut batch: Batch) -> Outcome {
-        self.history.raise(self.context, &batch.epochs).await?;
+        self.history.raise(self.context, &batch).await?;
         self.bury(std::mem::take(&mut batch.letters)).await?;
         let texts: Vec<&str> = batch.rows.texts().collect();
         let rows = batch.rows.iter().zip(&batch.origins);

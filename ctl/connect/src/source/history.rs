@@ -9,7 +9,8 @@ use ringfleet_abi::hash::{fnv1a32, fnv1a64};
 
 use ringfleet_client::{Note, Producer, ProducerError};
 
-use super::{position, producer_name};
+use super::reader::Batch;
+use super::{how_to_start_anew, position};
 use crate::failure::{Failure, Outcome};
 use crate::manifest::Source;
 use crate::run::Context;
@@ -28,6 +29,11 @@ impl Identity {
             cluster: fnv1a32(cluster_id.as_bytes()),
             topic: if topic_id == 0 { 0 } else { fnv1a64(&topic_id.to_be_bytes()) },
         }
+    }
+
+    /// Another topic of the same cluster.
+    pub(super) fn with_topic(self, topic_id: u128) -> Self {
+        Self { cluster: self.cluster, ..Self::new("", topic_id) }
     }
 
     fn words(self) -> [u32; 3] {
@@ -52,10 +58,16 @@ pub(super) struct History {
     /// Absent if the set has no room for its name.
     note: Option<Note>,
     pub identity: Identity,
-    pub epochs: BTreeMap<u32, u32>,
+    epochs: BTreeMap<u32, u32>,
+    /// For a partition without an epoch, the offset below which the set has records. Only an epoch from there on covers them all.
+    unknown_below: BTreeMap<u32, i64>,
 }
 
 impl History {
+    fn new(note: Option<Note>, identity: Identity, epochs: BTreeMap<u32, u32>) -> Self {
+        Self { note, identity, epochs, unknown_below: BTreeMap::new() }
+    }
+
     /// Fails for good if the positions are those of another topic.
     pub(super) async fn open(
         context: &Context<'_>,
@@ -67,12 +79,12 @@ impl History {
             Ok(note) => note,
             Err(error @ ProducerError::Limit { .. }) => {
                 tracing::warn!(connector = context.name, %error, "a topic that is replaced between two starts goes unnoticed");
-                return Ok(Self { note: None, identity: present, epochs: BTreeMap::new() });
+                return Ok(Self::new(None, present, BTreeMap::new()));
             }
             Err(error) => return Err(error.into()),
         };
         let (stored, epochs) = (note.read().map(Identity::of_words), note.by_partition().clone());
-        let mut history = Self { note: Some(note), identity: stored.unwrap_or(present), epochs };
+        let mut history = Self::new(Some(note), stored.unwrap_or(present), epochs);
         let has_read = producer.partitions().iter().any(|it| producer.end_position(*it) > position::of(0, 0));
         let is_accepted = spec.accept.as_ref() == Some(&history.token());
         if is_accepted {
@@ -95,24 +107,36 @@ impl History {
 
     /// Says what has happened to the topic, and the two ways to go on.
     pub(super) fn refusal(&self, context: &Context<'_>, spec: &Source, what: &str) -> Failure {
-        let (set, name, token) = (&spec.set, producer_name(context.name, spec), self.token());
-        let cause = format!(
-            "{what}; to read it from the start, run `ringfleet producer forget {set} {name}`; \
-             to go on at the stored offsets all the same, set `accept: {token}`"
-        );
+        let (advice, token) = (how_to_start_anew(context, spec), self.token());
+        let cause = format!("{what}; {advice}; to go on at the stored offsets all the same, set `accept: {token}`");
         Failure::fatal(format_args!("resuming Kafka topic {}", spec.kafka.topic), cause)
     }
 
-    /// Returns once the set has these epochs, or higher ones.
-    pub(super) async fn raise(&mut self, context: &Context<'_>, epochs: &BTreeMap<u32, u32>) -> Outcome {
+    /// Takes note that the set has records below `end`, and returns that with their highest epoch, if it is known.
+    pub(super) fn read(&mut self, partition: u32, end: i64) -> Option<(i64, u32)> {
+        let epoch = self.epochs.get(&partition).copied();
+        if epoch.is_none() {
+            self.unknown_below.insert(partition, end);
+        }
+        Some((end, epoch?))
+    }
+
+    /// Returns once the set has the epochs of a batch, or higher ones.
+    pub(super) async fn raise(&mut self, context: &Context<'_>, batch: &Batch) -> Outcome {
+        if self.learn(batch) { self.store(context).await } else { Ok(()) }
+    }
+
+    /// Returns whether an epoch has risen.
+    fn learn(&mut self, batch: &Batch) -> bool {
         let mut is_news = false;
-        for (partition, epoch) in epochs {
-            if self.epochs.get(partition).is_none_or(|known| known < epoch) {
+        for (partition, epoch) in &batch.epochs {
+            let covers_all = batch.next.get(partition) >= self.unknown_below.get(partition);
+            if covers_all && self.epochs.get(partition).is_none_or(|known| known < epoch) {
                 self.epochs.insert(*partition, *epoch);
                 is_news = true;
             }
         }
-        if is_news { self.store(context).await } else { Ok(()) }
+        is_news
     }
 
     /// Before a position jumps to an offset whose epoch is unknown.
@@ -133,6 +157,17 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn adopted_positions_get_no_epoch_that_is_below_those_of_their_records() {
+        let mut history = History::new(None, Identity::new("a", 7), BTreeMap::new());
+        assert_eq!(history.read(0, 100), None);
+        for (next, epoch, known) in [(70, 0, None), (99, 1, None), (100, 1, Some((100, 1)))] {
+            let mut batch = Batch::default();
+            (batch.next, batch.epochs) = ([(0, next)].into(), [(0, epoch)].into());
+            assert_eq!((history.learn(&batch), history.read(0, 100)), (known.is_some(), known));
+        }
+    }
 
     #[test]
     fn stored_identities_keep_their_words_and_an_unknown_topic_id_matches_any() {

@@ -39,7 +39,7 @@ use self::probe::Probe;
 use self::reader::Stop;
 use crate::failure::{Failure, Outcome};
 use crate::kafka::Settings;
-use crate::manifest::Source;
+use crate::manifest::{Source, Start};
 use crate::run::{Context, check_built};
 use crate::schemas::Registry;
 
@@ -86,7 +86,8 @@ async fn attempt(context: &Context<'_>, spec: &Source, kept: &mut Kept) -> Outco
 
     let mut history = History::open(context, spec, producer, survey.identity).await?;
     let resumed = resume::resume(context, spec, (producer, &mut history), &survey).await?;
-    let batches = reader::start(&settings, decoders, &resumed, dead_letters.is_some())?;
+    probe.expect(survey.identity);
+    let batches = reader::start((&settings, &probe), decoders, &resumed, dead_letters.is_some())?;
     // After a failure, it has to last until the next look.
     if !context.monitor.is_failing() {
         context.monitor.works();
@@ -168,6 +169,13 @@ fn producer_name(connector: &str, spec: &Source) -> String {
         topic if topic.len() <= TOPIC_BYTES_MAX => format!("kafka/{connector}/{topic}"),
         topic => format!("kafka/{connector}/{:016x}", fnv1a64(topic.as_bytes())),
     }
+}
+
+/// What an operator does to have the topic read from its start.
+fn how_to_start_anew(context: &Context<'_>, spec: &Source) -> String {
+    let first = if spec.start == Start::Latest { "set `start: earliest` and " } else { "" };
+    let (set, name) = (&spec.set, producer_name(context.name, spec));
+    format!("to read it from the start, {first}run `ringfleet producer forget {set} {name}`")
 }
 
 impl From<ProducerError> for Failure {

@@ -17,6 +17,11 @@ pub(super) fn offset(position: u64) -> i64 {
     (position >> ROW_BITS) as i64
 }
 
+/// The first record of which no row is below a position.
+pub(super) fn offset_after(position: u64) -> i64 {
+    offset(position) + i64::from(position > of(offset(position), 0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -25,6 +30,7 @@ mod tests {
     fn stored_positions_keep_their_meaning() {
         assert_eq!([of(0, 0), of(3, 5)], [1, 3_145_734]);
         assert_eq!(offset(of(7, RECORD_ROWS_MAX - 1) + 1), 7);
+        assert_eq!([0, of(7, 0), of(7, 0) + 1].map(offset_after), [0, 7, 8]);
         assert_eq!(offset(of(OFFSET_MAX + 1, 0)), OFFSET_MAX + 1);
     }
 }

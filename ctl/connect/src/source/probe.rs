@@ -1,17 +1,26 @@
 //! Asks Kafka which topic it has and how far its partitions reach. It has its own connections, so it works while the readers wait.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use rdkafka::Offset;
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use ringfleet_env::Instant;
 
 use super::history::Identity;
 use super::reader::offset_list;
 use crate::failure::{Failure, Outcome};
 use crate::kafka::{Consumer, Settings, native};
 use crate::run::Context;
+
+/// How long an answer about the topic's ID holds. librdkafka waits 500 ms after the error that tells it of a deletion.
+const CONFIRMED_FOR: Duration = Duration::from_millis(100);
+/// A broker that does not answer within the first is not waited for during the second.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
+const CONFIRM_PAUSE: Duration = Duration::from_secs(2);
 
 /// The offsets that a partition holds.
 #[derive(Clone, Copy, Debug)]
@@ -46,12 +55,38 @@ pub(super) struct Probe {
     /// Only such a consumer learns what lies behind an open transaction.
     uncommitted: Consumer,
     partitions: Option<BTreeSet<u16>>,
+    /// One that has answered the last survey.
+    broker: AtomicI32,
+    /// The topic that is being read, and when to ask for its ID again.
+    expected: Mutex<Option<(Identity, Instant)>>,
 }
 
 impl Probe {
     pub(super) fn new(settings: &Arc<Settings>, partitions: Option<BTreeSet<u16>>) -> Outcome<Self> {
         let (consumer, uncommitted) = (settings.consumer()?, settings.uncommitted_consumer()?);
-        Ok(Self { settings: settings.clone(), consumer, uncommitted, partitions })
+        let (broker, expected) = Default::default();
+        Ok(Self { settings: settings.clone(), consumer, uncommitted, partitions, broker, expected })
+    }
+
+    pub(super) fn expect(&self, identity: Identity) {
+        *self.expected.lock().unwrap_or_else(PoisonError::into_inner) = Some((identity, self.settings.env.now()));
+    }
+
+    /// Fails if what has been fetched may be of another topic than the expected one. librdkafka would go on in that at the same offsets.
+    pub(super) fn confirm(&self) -> Outcome {
+        let (mut expected, now) =
+            (self.expected.lock().unwrap_or_else(PoisonError::into_inner), self.settings.env.now());
+        let Some((identity, due)) = expected.as_mut().filter(|(_, due)| *due <= now) else { return Ok(()) };
+        let asked = (&*self.settings.topic, self.broker.load(Ordering::Relaxed));
+        *due = match native::topic_id(self.consumer.client(), asked, CONFIRM_TIMEOUT) {
+            Ok(id) => match identity.with_topic(id).change_from(*identity) {
+                Some(change) => return Err(Failure::Transient(change.to_owned())),
+                None => now + CONFIRMED_FOR,
+            },
+            Err(RDKafkaErrorCode::UnknownTopic | RDKafkaErrorCode::UnknownTopicOrPartition) => now + CONFIRMED_FOR,
+            Err(_) => now + CONFIRM_PAUSE,
+        };
+        Ok(())
     }
 
     pub(super) async fn look(self: &Arc<Self>, context: &Context<'_>) -> Outcome<Survey> {
@@ -85,6 +120,7 @@ impl Probe {
         let broker = broker.ok_or_else(|| Failure::transient(&attempt, "none of its partitions has a leader"))?;
         let topic_id = native::topic_id(self.consumer.client(), (topic, *broker), timeout);
         let topic_id = topic_id.map_err(|error| self.consumer.failure(&attempt, error))?;
+        self.broker.store(*broker, Ordering::Relaxed);
         let cluster_id = self.consumer.client().fetch_cluster_id(timeout);
         let cluster_id = cluster_id.ok_or_else(|| Failure::transient(&attempt, "the brokers name no cluster ID"))?;
         let extents = leaders.keys().map(|partition| (*partition, known.get(partition).copied())).collect();

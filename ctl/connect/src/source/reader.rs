@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use super::dead_letters::Letter;
 use super::decode::{Decoder, Refusal};
 use super::position::{self, OFFSET_MAX};
+use super::probe::Probe;
 use super::resume::Resume;
 use crate::failure::{Failure, Outcome};
 use crate::kafka::{Consumer, Settings, native};
@@ -77,6 +78,7 @@ pub(super) type Batches = mpsc::Receiver<Result<Batch, Stop>>;
 
 struct Reader {
     settings: Arc<Settings>,
+    probe: Arc<Probe>,
     consumer: Consumer,
     decoder: Decoder,
     has_dead_letters: bool,
@@ -88,7 +90,7 @@ struct Reader {
 
 /// Reads with a thread for each decoder, until the receiver is dropped. A thread's failure comes after its records before it.
 pub(super) fn start(
-    settings: &Arc<Settings>,
+    (settings, probe): (&Arc<Settings>, &Arc<Probe>),
     decoders: Vec<Decoder>,
     resumed: &BTreeMap<u32, Resume>,
     has_dead_letters: bool,
@@ -98,8 +100,8 @@ pub(super) fn start(
         let resumed = BTreeMap::from_iter(resumed.iter().skip(number).step_by(threads).map(|(at, it)| (*at, *it)));
         let next = resumed.iter().filter_map(|(partition, it)| Some((*partition, it.offset?))).collect();
         let (consumer, markers_passed, queue) = (settings.reader(threads)?, settings.env.now(), queue.clone());
-        let mut reader =
-            Reader { settings: settings.clone(), consumer, decoder, has_dead_letters, resumed, next, markers_passed };
+        let (settings, probe) = (settings.clone(), probe.clone());
+        let mut reader = Reader { settings, probe, consumer, decoder, has_dead_letters, resumed, next, markers_passed };
         let read = move || {
             let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| reader.run(&queue)));
             let crashed = |_| Err(Failure::Fatal("a thread that reads Kafka has crashed".to_owned()).into());
@@ -137,6 +139,7 @@ impl Reader {
                 self.pass_markers(&mut batch);
             }
             if !batch.next.is_empty() {
+                self.probe.confirm()?;
                 let _ = queue.blocking_send(Ok(batch));
             }
             filled.map_err(|stop| match stop {
@@ -192,8 +195,7 @@ impl Reader {
             if let Some(ended) = run.take_if(|run| (run.partition, run.epoch) != (partition, epoch)) {
                 batch.reach(ended);
             }
-            let read = run.is_none().then(|| self.resumed.get(&partition)?.read).flatten();
-            if read.is_some_and(|(end, highest)| offset < end && epoch > Some(highest)) {
+            if run.is_none() && self.resumed.get(&partition).is_some_and(|it| it.is_rewritten(offset, epoch)) {
                 let cause =
                     format!("offset {offset} of partition {partition} was written after the set had read past it");
                 return Err(Stop::Diverged { cause, offsets: BTreeMap::new() });
@@ -210,12 +212,14 @@ impl Reader {
         self.markers_passed = self.settings.env.now();
         let Ok(positions) = self.consumer.position() else { return };
         for (at, item) in positions.elements().iter().enumerate() {
-            let partition = item.partition() as u32;
+            let (partition, epoch) = (item.partition() as u32, native::item_epoch(&positions, at));
             if let Offset::Offset(next @ ..=OFFSET_MAX) = item.offset()
                 && self.next.get(&partition).is_none_or(|known| *known < next)
+                // To note its epoch would hide the records that follow it.
+                && !self.resumed.get(&partition).is_some_and(|it| it.is_rewritten(next - 1, epoch))
             {
                 self.next.insert(partition, next);
-                batch.reach(Run { partition, next, epoch: native::item_epoch(&positions, at) });
+                batch.reach(Run { partition, next, epoch });
             }
         }
     }

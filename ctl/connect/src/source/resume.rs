@@ -6,7 +6,7 @@ use ringfleet_client::Producer;
 
 use super::history::History;
 use super::probe::Survey;
-use super::{position, producer_name};
+use super::{how_to_start_anew, position};
 use crate::failure::{Failure, Outcome};
 use crate::manifest::{Source, Start, WhenExpired};
 use crate::run::Context;
@@ -17,6 +17,13 @@ pub(super) struct Resume {
     pub offset: Option<i64>,
     /// The offset below which some shard has applied records, and the highest leader epoch that those can have.
     pub read: Option<(i64, u32)>,
+}
+
+impl Resume {
+    /// Whether a later leader has written at an offset that the set had read.
+    pub(super) fn is_rewritten(&self, offset: i64, epoch: Option<u32>) -> bool {
+        self.read.is_some_and(|(end, highest)| offset < end && epoch > Some(highest))
+    }
 }
 
 pub(super) async fn resume(
@@ -38,10 +45,10 @@ pub(super) async fn resume(
         let jump = match (stored, extent) {
             (None, Some(extent)) => Some(if takes_latest { extent.stable } else { extent.start }),
             (Some(offset), Some(extent)) if offset > extent.end => {
-                let (end, set, name) = (extent.end, &spec.set, producer_name(context.name, spec));
+                let (end, advice) = (extent.end, how_to_start_anew(context, spec));
                 let cause = format!(
                     "the set has its records below offset {offset}, but it ends at {end}, so Kafka has lost records or the topic is \
-                     another; to read it from the start, run `ringfleet producer forget {set} {name}`"
+                     another; {advice}"
                 );
                 return Err(Failure::fatal(attempt(), cause));
             }
@@ -61,8 +68,7 @@ pub(super) async fn resume(
             history.forget_epoch(context, partition).await?;
             producer.advance(partition, position::of(start.min(position::OFFSET_MAX), 0))?;
         }
-        let read =
-            history.epochs.get(&partition).map(|epoch| (position::offset(producer.end_position(partition)), *epoch));
+        let read = history.read(partition, position::offset_after(producer.end_position(partition)));
         all.insert(partition, Resume { offset: jump.or(stored), read });
     }
     if takes_latest {

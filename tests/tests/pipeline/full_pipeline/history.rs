@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use ringfleet_tests::cluster::PATIENCE;
+use rustix::process::Signal;
 
 use super::source::{counters, into_counter};
 use crate::broker::Broker;
@@ -35,6 +36,8 @@ fn a_topic_that_is_created_again_or_in_another_cluster_is_refused_until_the_oper
         let log = rig.connect(&manifest)?.exits(1).await?;
         ensure!(log.contains("created again") && log.contains(&format!("producer forget counter {name}")), "{log}");
         ensure!(rig.ctl("connector status")?.contains("failed") && rig.ctl("connector status --check").is_err());
+        let log = rig.connect(&into_counter(&broker, &topic, "start: latest"))?.exits(1).await?;
+        ensure!(log.contains("set `start: earliest` and run"), "{log}");
         rig.ctl(&format!("producer forget counter {name}"))?;
         rig.connect(&manifest)?.caught_up("in", 150).await?;
         ensure!(rig.counted(&[7]).await?.1 == 210);
@@ -47,6 +50,28 @@ fn a_topic_that_is_created_again_or_in_another_cluster_is_refused_until_the_oper
         rig.connect(&into_counter(&mirror, &topic, acceptance(&log)?))?.caught_up("in", 20).await?;
         let log = rig.connect(&into_counter(&broker, &topic, acceptance(&log)?))?.exits(1).await?;
         ensure!(log.contains("of another cluster") && rig.counted(&[7]).await?.1 == 230, "{log}");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "full tier: pipeline"]
+fn a_running_source_applies_no_record_of_a_topic_that_replaces_its_own() {
+    run(async |env| {
+        let (rig, broker) = (counters(&env).await?, Broker::start(&env).await?);
+        for round in 1..=4 {
+            let topic = broker.topic("adds", 2).await?;
+            broker.add(&topic, 0, 1)?;
+            let running = rig.connect(&into_counter(&broker, &topic, ""))?;
+            running.caught_up("in", 1).await?;
+            running.signal(Signal::STOP)?;
+            broker.admin()?.delete_topics(&[&topic], &AdminOptions::new()).await?;
+            broker.create(NewTopic::new(&topic, 2, TopicReplication::Fixed(1))).await?;
+            (0..2).try_for_each(|partition| broker.client()?.add(&topic, partition, 10))?;
+            running.signal(Signal::CONT)?;
+            running.exits(1).await?;
+            ensure!(rig.counted(&[7]).await?.1 == round);
+        }
         Ok(())
     });
 }

@@ -37,6 +37,8 @@ fn each_record_counts_once_and_a_bad_one_stops_the_source_or_goes_to_the_dead_le
         let log = rig.connect(&into_counter(&broker, &topic, ""))?.exits(1).await?;
         ensure!(log.contains(&format!("offset 3 of Kafka topic {topic}, partition 1: member `amount`")), "{log}");
         ensure!(rig.counted(&[7]).await? == (2, 2));
+        let shown = rig.ctl("connector status")?;
+        ensure!(log.contains("many") && shown.contains("reading offset 3") && !shown.contains("many"), "{shown}");
 
         let manifest = into_counter(&broker, &topic, &format!("dead_letter_topic: {dead}"));
         let first = rig.connect(&manifest)?;
