@@ -55,7 +55,7 @@ fn fits(cell: &str, request: &str, code: i32, said: &str) -> bool {
     let has_code = match code {
         403 | 404 => (*status == 0 || code == i32::from(*status)) && said.contains(r#""executed":"no""#),
         // A connector may lose its right after it has passed messages on.
-        code => code == if request.starts_with("connector") { 1 } else { 3 },
+        code => code == if request.starts_with("connector run") { 1 } else { 3 },
     };
     let blames_another =
         cell != "role" && said.contains("another role") || !request.starts_with("restart") && said.contains("restart");
