@@ -81,7 +81,7 @@ pub(crate) enum Command {
     Tell(cmd::tell::TellArgs),
     /// Send a message to an actor and print its reply.
     Ask(cmd::ask::AskArgs),
-    /// Send one message per row of a CSV, JSON Lines or Parquet file.
+    /// Send one message per row of a CSV, JSON Lines, Parquet or Avro file.
     Load(cmd::load::LoadArgs),
     /// Write the state of every actor of a set as CSV, JSON Lines or Parquet.
     Export(cmd::export::ExportArgs),

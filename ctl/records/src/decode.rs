@@ -18,6 +18,11 @@ impl Layout {
         serde_json::to_value(View::Struct(self, bytes)).map_err(|error| MessageError::NotJson(error.to_string()))
     }
 
+    /// The same object without a tree, and with its members in the order of the fields.
+    pub fn to_object<'a>(&'a self, bytes: &'a [u8]) -> Result<impl Serialize + 'a, MessageError> {
+        self.check(bytes.len()).map(|()| Widened(View::Struct(self, bytes)))
+    }
+
     /// Each field's name and value, in order, for a terminal: control characters are escaped.
     pub fn to_text(&self, bytes: &[u8]) -> Result<Vec<(String, String)>, MessageError> {
         self.check(bytes.len())?;
@@ -127,5 +132,42 @@ impl Serialize for View<'_> {
                 serializer.collect_map(layout.fields.iter().map(|it| (&it.name, it.kind.view(&bytes[it.range()]))))
             }
         }
+    }
+}
+
+/// Writes an `f32` with the digits of an `f64`, as a [`Value`] does.
+struct Widened<'a>(View<'a>);
+
+impl Serialize for Widened<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match &self.0 {
+            View::Single(value) => serializer.serialize_f64(f64::from(*value)),
+            View::List(items) => serializer.collect_seq(items.iter().map(|bytes| Widened(items.element.view(bytes)))),
+            View::Struct(layout, bytes) => serializer
+                .collect_map(layout.fields.iter().map(|it| (&it.name, Widened(it.kind.view(&bytes[it.range()]))))),
+            other => other.serialize(serializer),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_proto::control::FieldReport;
+
+    use super::*;
+
+    #[test]
+    fn an_object_without_a_tree_has_the_digits_of_the_tree() {
+        let field = |name: &str, count, offset_bytes| FieldReport {
+            name: name.into(),
+            scalar: Scalar::F32,
+            count,
+            offset_bytes,
+        };
+        let layout = Layout::of_fields(&[field("a", 0, 0), field("b", 2, 4)], 12);
+        let bytes = [0.1, f32::NAN, 0.7].map(f32::to_le_bytes).concat();
+        let text = serde_json::to_string(&layout.to_object(&bytes).unwrap()).unwrap();
+        assert_eq!(text, layout.decode(&bytes).unwrap().to_string());
+        assert!(layout.to_object(&bytes[..11]).is_err());
     }
 }

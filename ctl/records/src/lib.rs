@@ -43,6 +43,7 @@ mod rows;
 mod scan;
 mod schema;
 pub mod schemas;
+mod template;
 #[cfg(test)]
 mod tests;
 mod time;

@@ -132,5 +132,17 @@ mod tests {
             filled += usize::from(encoder.scanner.scan(&text) && fast.payloads().iter().any(|byte| *byte > 0));
         }
         assert!(filled > 1000, "{filled}");
+
+        // The second text of each pair has the template of the first.
+        for value in ["null", "7", "\"7\"", "{\"x\":8}"] {
+            for form in [r#"{"at":@,"unit_price":1}"#, r#"{"at":{"x":@,"in":@},"z":@}"#, r#"{"unitPrice":@,"z":@}"#] {
+                for text in [form.replace('@', "null"), form.replace('@', value)] {
+                    let (mut fast, mut tree) = (Rows::new(), Rows::new());
+                    let outcomes =
+                        (encoder.encode(&text, &mut fast).is_ok(), encoder.encode_tree(&text, &mut tree).is_ok());
+                    assert!(outcomes.0 == outcomes.1 && fast.iter().eq(tree.iter()), "{text}");
+                }
+            }
+        }
     }
 }

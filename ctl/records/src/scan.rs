@@ -6,13 +6,14 @@ use std::borrow::Cow;
 use std::fmt;
 use std::ops::Range;
 
-use serde::de::{self, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde::de::{self, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
 use crate::read::{Column, Need};
 use crate::rows::Row;
+use crate::template::{Hole, Template};
 use crate::{json, names};
 
 /// Names whose meaning one level remembers. At the bound it starts over.
@@ -88,24 +89,46 @@ pub(crate) struct Scanner {
     top: Level,
     /// Where each column's value lies in the last text.
     spans: Vec<Option<Range<usize>>>,
+    /// The values of the last text that was parsed.
+    holes: Vec<Hole>,
+    template: Template,
 }
 
 impl Scanner {
     pub fn new(columns: &[Column]) -> Self {
         let read = columns.iter().enumerate().filter(|(_, column)| column.is_read());
         let top = Level::new(read.map(|(at, column)| (at, column.name.clone())).collect(), true);
-        Self { columns: columns.to_vec(), top, spans: vec![None; columns.len()] }
+        let spans = vec![None; columns.len()];
+        Self { columns: columns.to_vec(), top, spans, holes: Vec::new(), template: Template::default() }
     }
 
     /// Whether `text` is an object with one reading of every column. If so, [`Scanner::row`] has it.
     pub fn scan(&mut self, text: &str) -> bool {
         self.spans.fill(None);
-        let visitor = Object { level: &mut self.top, columns: &self.columns, spans: &mut self.spans, whole: text };
+        self.template.fill(text, &mut self.spans).is_some() || self.parse(text)
+    }
+
+    fn parse(&mut self, text: &str) -> bool {
+        self.spans.fill(None);
+        self.holes.clear();
+        let visitor = Object { level: &mut self.top, columns: &self.columns, holes: &mut self.holes, whole: text };
+        if visitor.read(text).is_err() {
+            return false;
+        }
+        for (span, column) in &self.holes {
+            if let Some(column) = column {
+                self.spans[*column] = Some(span.clone());
+            }
+        }
         // An alias counts only where the name itself is absent.
         let is_settled = |(column, span): (&Column, &Option<Range<usize>>)| {
             span.is_some() || column.need != Need::Required && column.aliases.is_empty()
         };
-        visitor.read(text).is_ok() && self.columns.iter().zip(&self.spans).all(is_settled)
+        let is_read = self.columns.iter().zip(&self.spans).all(is_settled);
+        if is_read {
+            self.template.learn(text, &self.holes);
+        }
+        is_read
     }
 
     pub fn has(&self, column: usize) -> bool {
@@ -121,8 +144,8 @@ impl Scanner {
 struct Object<'a> {
     level: &'a mut Level,
     columns: &'a [Column],
-    spans: &'a mut [Option<Range<usize>>],
-    /// The text that the spans count from.
+    holes: &'a mut Vec<Hole>,
+    /// The text that the holes count from.
     whole: &'a str,
 }
 
@@ -142,7 +165,7 @@ impl<'de> Visitor<'de> for Object<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let Self { level, columns, spans, whole } = self;
+        let Self { level, columns, holes, whole } = self;
         let (give_up, mut expected) = (|| de::Error::custom("it needs the tree"), 0);
         level.met.fill(false);
         // A name with an escape cannot be borrowed, which fails this parse.
@@ -153,18 +176,21 @@ impl<'de> Visitor<'de> for Object<'_> {
             let place = level.place_of(name, expected, columns);
             let member = &mut level.known[place];
             expected = place + 1;
-            if member.concerns.is_empty() {
-                map.next_value::<IgnoredAny>()?;
-                continue;
-            }
             if member.concerns.iter().any(|wanted| std::mem::replace(&mut level.met[*wanted], true)) {
                 return Err(give_up());
             }
             let value = map.next_value::<&RawValue>()?.get();
             let start = value.as_ptr().addr() - whole.as_ptr().addr();
-            member.fills.iter().for_each(|column| spans[*column] = Some(start..start + value.len()));
+            let span = start..start + value.len();
+            holes.extend(member.fills.iter().map(|column| (span.clone(), Some(*column))));
+            match (member.fills.is_empty(), &member.inner) {
+                (true, None) => holes.push((span, None)),
+                // Only an object or null may stand here, so it is no place for any plain value.
+                (false, Some(_)) => holes.push((start..start, None)),
+                _ => {}
+            }
             if let Some(level) = member.inner.as_mut().filter(|_| value != "null") {
-                Object { level, columns, spans, whole }.read(value).map_err(|_| give_up())?;
+                Object { level, columns, holes, whole }.read(value).map_err(|_| give_up())?;
             }
         }
         Ok(())

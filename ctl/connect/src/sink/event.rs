@@ -1,5 +1,6 @@
 //! A published message with its ID and the description of its fields.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use ringfleet_client::KeyType;
@@ -7,7 +8,8 @@ use ringfleet_client::topics::{Record, TopicInfo};
 use ringfleet_config::error::chain;
 use ringfleet_config::schemas::{Schema, Schemas};
 use ringfleet_records::Key;
-use serde_json::{Value, json};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
 
 use crate::failure::{Failure, Outcome};
 use crate::run::Context;
@@ -61,21 +63,59 @@ impl Event {
             .map_err(|error| Failure::fatal(format_args!("decoding offset {offset}"), error))
     }
 
-    /// As the gateway's event stream has it, with the topic and the offset.
-    pub(super) fn to_json(&self, topic: &str) -> Outcome<Value> {
-        let (Record { offset, set, timestamp, .. }, key, fields) = (&self.record, self.key(), self.fields()?);
-        Ok(json!({
-            "id": self.id,
-            "topic": topic,
-            "offset": offset,
-            "set": &**set,
-            "key": key.to_json(),
-            "key_hex": key.hex(),
-            "timestamp": timestamp.0,
-            "timestamp_hex": format!("{:#018x}", timestamp.0),
-            "unix_ms": timestamp.wall_ms(),
-            "message": self.schema.name,
-            "fields": fields,
-        }))
+    /// Appends it as the gateway's event stream has it, with the topic and the offset.
+    pub(super) fn write_json(&self, topic: &str, text: &mut Vec<u8>) -> Outcome {
+        let (Record { offset, set, timestamp, message, .. }, key) = (&self.record, self.key());
+        let failure = |error: &dyn Display| Failure::fatal(format_args!("decoding offset {offset}"), error);
+        let object = Object {
+            fields: self.schema.layout.to_object(message).map_err(|error| failure(&error))?,
+            id: &self.id,
+            key: key.to_json(),
+            key_hex: Hex(key.hash),
+            message: &self.schema.name,
+            offset: *offset,
+            set,
+            timestamp: timestamp.0,
+            timestamp_hex: Hex(timestamp.0),
+            topic,
+            unix_ms: timestamp.wall_ms(),
+        };
+        serde_json::to_writer(text, &object).map_err(|error| failure(&error))
+    }
+}
+
+#[derive(Serialize)]
+struct Object<'a, F> {
+    fields: F,
+    id: &'a str,
+    key: Value,
+    key_hex: Hex,
+    message: &'a str,
+    offset: u64,
+    set: &'a str,
+    timestamp: u64,
+    timestamp_hex: Hex,
+    topic: &'a str,
+    unix_ms: u64,
+}
+
+/// `0x` and 16 digits. `format!` would take as long as the rest of the object.
+struct Hex(u64);
+
+impl Serialize for Hex {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut text = *b"0x0000000000000000";
+        for (place, digit) in text[2..].iter_mut().rev().enumerate() {
+            *digit = b"0123456789abcdef"[(self.0 >> (4 * place)) as usize & 15];
+        }
+        serializer.serialize_str(str::from_utf8(&text).map_err(serde::ser::Error::custom)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn hexadecimal_has_sixteen_digits() {
+        assert_eq!(serde_json::to_string(&super::Hex(0x0123_4567_89ab_cdef)).unwrap(), r#""0x0123456789abcdef""#);
     }
 }

@@ -20,7 +20,7 @@ use crate::kafka::{Consumer, Producer, Settings};
 use crate::manifest::{Kafka, Sink};
 use crate::run::Context;
 
-/// A transaction ends once its values are this large.
+/// A transaction ends once its records are this large.
 const TRANSACTION_BYTES: usize = 8 << 20;
 
 pub(super) struct Transactions {
@@ -37,11 +37,28 @@ struct Clients {
     source: TopicInfo,
 }
 
-struct Output {
-    id: String,
-    offset: u64,
-    key: String,
-    value: Vec<u8>,
+/// The records of a transaction, in one buffer.
+#[derive(Default)]
+struct Outputs {
+    bytes: Vec<u8>,
+    /// For each record, where its value, key, ID and offset end.
+    ends: Vec<[usize; 4]>,
+}
+
+impl Outputs {
+    /// Ends the record whose value has been appended to `bytes`.
+    fn finish(&mut self, key: &str, id: &str, offset: u64) {
+        let ends = ["", key, id, itoa::Buffer::new().format(offset)].map(|text| {
+            self.bytes.extend_from_slice(text.as_bytes());
+            self.bytes.len()
+        });
+        self.ends.push(ends);
+    }
+
+    fn iter(&self) -> impl Iterator<Item = [&[u8]; 4]> {
+        let mut start = 0;
+        self.ends.iter().map(move |ends| ends.map(|end| &self.bytes[std::mem::replace(&mut start, end)..end]))
+    }
 }
 
 impl Destination for Transactions {
@@ -69,21 +86,17 @@ impl Destination for Transactions {
     }
 
     async fn write(&mut self, events: &[Event]) -> Outcome<usize> {
-        let (mut outputs, mut bytes) = (Vec::new(), 0);
+        let (mut outputs, mut digits) = (Outputs::default(), itoa::Buffer::new());
         for event in events {
-            let (key, value) = (event.key(), self.values.of(event, &self.clients.source.spec.name).await?);
-            bytes += value.len();
-            outputs.push(Output {
-                id: event.id.clone(),
-                offset: event.record.offset,
-                key: key.text.unwrap_or_else(|| key.hash.to_string()),
-                value,
-            });
-            if bytes >= TRANSACTION_BYTES {
+            self.values.write(event, &self.clients.source.spec.name, &mut outputs.bytes).await?;
+            let key = event.key();
+            let key = key.text.as_deref().unwrap_or_else(|| digits.format(key.hash));
+            outputs.finish(key, &event.id, event.record.offset);
+            if outputs.bytes.len() >= TRANSACTION_BYTES {
                 break;
             }
         }
-        let (clients, count) = (self.clients.clone(), outputs.len());
+        let (clients, count) = (self.clients.clone(), outputs.ends.len());
         let (timeline, next) = (events[count - 1].timeline, events[count - 1].record.offset + 1);
         let commit = move || {
             let attempt = format!("writing to Kafka topic {}", clients.settings.topic);
@@ -152,15 +165,15 @@ impl Clients {
     }
 
     /// After an error the outcome is unknown. The next `resume` settles it, so nothing is aborted here.
-    fn commit(&self, outputs: &[Output], timeline: u64, next: u64) -> Result<(), KafkaError> {
+    fn commit(&self, outputs: &Outputs, timeline: u64, next: u64) -> Result<(), KafkaError> {
         let Settings { topic, timeout, .. } = &self.settings;
         self.consumer.handle_events();
         self.producer.begin_transaction()?;
-        for (number, Output { id, offset, key, value }) in outputs.iter().enumerate() {
-            let headers = OwnedHeaders::new()
+        for (number, [value, key, id, offset]) in outputs.iter().enumerate() {
+            let headers = OwnedHeaders::new_with_capacity(3)
                 .insert(Header { key: "ringfleet.id", value: Some(id) })
                 .insert(Header { key: "ringfleet.topic", value: Some(&self.source.spec.name) })
-                .insert(Header { key: "ringfleet.offset", value: Some(&offset.to_string()) });
+                .insert(Header { key: "ringfleet.offset", value: Some(offset) });
             let record = BaseRecord::with_opaque_to(topic, number).key(key).payload(value).headers(headers);
             self.producer.send(record).map_err(|(error, _)| error)?;
         }
@@ -212,7 +225,8 @@ mod tests {
             let clients = open("shop", 26);
             assert_eq!(clients.resume(Some("shared")), Ok(4));
 
-            let outputs = [Output { id: "1a-0-4".into(), offset: 4, key: "ann".into(), value: "{}".into() }];
+            let mut outputs = Outputs { bytes: "{}".into(), ends: Vec::new() };
+            outputs.finish("ann", "1a-0-4", 4);
             clients.commit(&outputs, 0, 5).unwrap();
             for (request, error, is_fenced) in [
                 (RDKafkaApiKey::EndTxn, RDKafkaRespErr::RD_KAFKA_RESP_ERR_PRODUCER_FENCED, true),

@@ -51,10 +51,11 @@ impl Values {
         })))
     }
 
-    pub(super) async fn of(&mut self, event: &Event, topic: &str) -> Outcome<Vec<u8>> {
+    /// Appends the value of an event.
+    pub(super) async fn write(&mut self, event: &Event, topic: &str, bytes: &mut Vec<u8>) -> Outcome {
         match self {
-            Self::Json => Ok(event.to_json(topic)?.to_string().into_bytes()),
-            Self::Typed(typed) => typed.of(event).await,
+            Self::Json => event.write_json(topic, bytes),
+            Self::Typed(typed) => typed.write(event, bytes).await,
         }
     }
 }
@@ -80,13 +81,14 @@ impl Typed {
         Ok(Writer { prefix: id.map(|id| frame::prefix(id, &path)).unwrap_or_default(), schema, path })
     }
 
-    async fn of(&mut self, event: &Event) -> Outcome<Vec<u8>> {
+    async fn write(&mut self, event: &Event, bytes: &mut Vec<u8>) -> Outcome {
         let writer = match self.writer.take().filter(|(published, _)| Arc::ptr_eq(published, &event.schema)) {
             Some(known) => known,
             None => (event.schema.clone(), self.writer(&event.schema).await?),
         };
         let (_, Writer { schema, path, prefix }) = self.writer.insert(writer);
-        let (record, mut bytes) = (&event.record, prefix.clone());
+        let record = &event.record;
+        bytes.extend_from_slice(prefix);
         let extras = json!({
             "_key": event.key().to_json(),
             "_id": event.id,
@@ -98,8 +100,7 @@ impl Typed {
         let (Value::Object(fields), Value::Object(extras)) = (event.fields()?, extras) else {
             return Err(Failure::fatal(attempt(), "the message has no fields"));
         };
-        let written =
-            schema.write(path, &Output { fields: &fields, extras: &extras, columns: &self.columns }, &mut bytes);
-        written.map(|()| bytes).map_err(|error| Failure::fatal(attempt(), error))
+        let written = schema.write(path, &Output { fields: &fields, extras: &extras, columns: &self.columns }, bytes);
+        written.map_err(|error| Failure::fatal(attempt(), error))
     }
 }

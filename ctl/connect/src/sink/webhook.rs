@@ -57,14 +57,15 @@ impl Destination for Endpoint {
     }
 
     async fn write(&mut self, events: &[Event]) -> Outcome<usize> {
-        let (mut body, mut count) = (String::new(), 0);
+        let (mut body, mut count) = (Vec::new(), 0);
         while count < events.len().min(self.batch_max) && body.len() < BODY_BYTES {
-            body.push(if count == 0 { '[' } else { ',' });
-            body += &events[count].to_json(&self.topic)?.to_string();
+            body.push(if count == 0 { b'[' } else { b',' });
+            events[count].write_json(&self.topic, &mut body)?;
             count += 1;
         }
+        body.push(b']');
         let attempt = format!("posting offset {} to the webhook", events[0].record.offset);
-        let response = self.client.post(self.url.clone()).body(body + "]").send().await;
+        let response = self.client.post(self.url.clone()).body(body).send().await;
         let response = response.map_err(|error| Failure::transient(&attempt, chain(&error.without_url())))?;
         if !response.status().is_success() {
             let asked = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok());

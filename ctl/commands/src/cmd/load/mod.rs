@@ -32,7 +32,7 @@ pub struct LoadArgs {
     set: String,
     /// Name of the message type. Each field comes from the column of its name.
     message: String,
-    /// CSV, JSON Lines or Parquet files, optionally in gzip or zstd; folders of them; or `-` for stdin.
+    /// CSV, JSON Lines, Parquet or Avro files, optionally in gzip or zstd; folders of them; or `-` for stdin.
     #[arg(required = true)]
     file: Vec<PathBuf>,
     /// The column with the actors' keys [default: `key`, as in an export].
