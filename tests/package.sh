@@ -81,13 +81,13 @@ tutorial() {
 
 templates() {
     local kind crate
-    for kind in scoring simulation kafka; do
+    for kind in counter package scoring simulation kafka; do
         crate=$workspace/my-$kind
         rm -rf "$crate"
         "$installed" new "$crate" --template "$kind"
         grep -q "\"my-$kind\"" "$workspace/Cargo.toml" || sed -i "s|^members = \[|&\"my-$kind\",|" "$workspace/Cargo.toml"
         awk '/^```/ { is_script = $0 == "```sh"; next } is_script' "$crate/README.md" >"$scratch/readme.sh"
-        (cd "$crate" && bash -ex "$scratch/readme.sh")
+        (cd "$crate" && PATH="$workspace/bin:$PATH" bash -ex "$scratch/readme.sh")
     done
     (cd "$crate" && cargo run -- connector check -f connectors.yaml)
 }
@@ -100,7 +100,7 @@ git_url() {
 
 features() {
     local feature
-    for feature in "" actix avro demo grpc otlp parquet protobuf s3 top webhook; do
+    for feature in "" actix avro demo grpc jit otlp parquet protobuf s3 top webhook; do
         cargo clippy -p ringfleet -p ringfleet-api-tests --no-default-features --features "$feature" -- -D warnings
     done
     for feature in "" node parquet; do

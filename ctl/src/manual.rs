@@ -7,6 +7,7 @@
 #[doc = include_str!("../../docs/develop/durable-topics.md")]
 #[doc = include_str!("../../docs/develop/keys.md")]
 #[doc = include_str!("../../docs/develop/models.md")]
+#[doc = include_str!("../../docs/develop/packages.md")]
 #[doc = include_str!("../../docs/develop/producers.md")]
 #[doc = include_str!("../../docs/develop/topics.md")]
 struct Pages;

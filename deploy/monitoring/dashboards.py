@@ -280,6 +280,8 @@ NODE = Board(
         Panel("Table versions", "short", "What handlers see.", by("instance, table", "@table_version")),
         Panel("Table memory", "bytes", "On the host, and again on each GPU.", by("instance, table", "@table_bytes")),
         Panel("Tables that fail to load", "short", "1 while one does.", by("instance, table", "@table_load_failing")),
+        Panel("Uploaded types", "short", "The version that runs.", by("instance, type", "@type_version")),
+        Panel("Types that fail to load", "short", "1 while one does.", by("instance, type", "@type_load_failing")),
         Panel("Traffic from other nodes", "mps", "Messages accepted.", by("instance", rate("@agent_node_in_total"))),
         Panel("Run length", "short", "Mean messages per packed run. The agent's cost is per run.", RUN_LENGTH),
         Panel("Run buffers", "bytes", "Held by waiting runs.", by("instance", "@agent_run_buffer_bytes")),

@@ -163,6 +163,18 @@ tests:
               runbook: docs/operate/runbook.md#ringfleettablenotloaded
   - interval: 1m
     input_series:
+      - {series: 'ringfleet_type_load_failing{job="ringfleet", instance="a", type="card"}', values: '0x10 1x20'}
+    alert_rule_test:
+      - {alertname: RingfleetTypeNotLoaded, eval_time: 15m, exp_alerts: []}
+      - alertname: RingfleetTypeNotLoaded
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: ringfleet, severity: warning, instance: a, type: card}
+            exp_annotations:
+              summary: Actor type card cannot be loaded on a
+              runbook: docs/operate/runbook.md#ringfleettypenotloaded
+  - interval: 1m
+    input_series:
       - {series: 'ringfleet_coordinator_migrations_total{job="ringfleet", instance="a", result="aborted"}', values: '0x10 60+60x20'}
       - {series: 'ringfleet_coordinator_migrations_total{job="ringfleet", instance="a", result="completed"}', values: '0+9x31'}
     alert_rule_test:

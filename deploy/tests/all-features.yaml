@@ -29,6 +29,9 @@ gateway:
   grpc: {enabled: true, maxFlightMiB: 16}
   extraArgs: [--max-requests=64]
 tracing: {oneIn: 1000000, otlpEndpoint: "http://collector:4318", headersSecret: collector, fields: true}
+actorTypes:
+  card: {configMap: card-v7, extraArgs: [--allow-drop]}
+  till: {configMap: till}
 connectors:
   payments:
     secrets: [kafka]

@@ -107,7 +107,7 @@ impl DeviceType {
 
     /// Whether a warp takes an actor with many messages in a batch (`device/hot.cuh`).
     pub(crate) fn runs_together(&self) -> bool {
-        (self.predicts() || self.folds()) && !self.is_wide() && !self.text.contains(NO_HOT_PATH)
+        (self.predicts() || self.folds()) && !self.is_wide() && !self.has(NO_HOT_PATH.trim_end())
     }
 
     /// Whether such a warp runs handlers side by side (`device/predict.cuh`).
@@ -117,7 +117,7 @@ impl DeviceType {
 
     /// Whether it merges messages first (`device/fold.cuh`).
     fn folds(&self) -> bool {
-        self.text.contains(HANDLED_COMBINER_OF)
+        self.has(HANDLED_COMBINER_OF)
     }
 
     /// Leaves each actor to a single thread, however many messages it gets.
@@ -129,7 +129,7 @@ impl DeviceType {
 
     /// Whether the type reads shared tables, as its text declares.
     pub(crate) fn reads_tables(&self) -> bool {
-        self.text.contains("constexpr u32 TABLES = ")
+        self.has("constexpr u32 TABLES = ")
     }
 
     /// Lets the kernel merge the messages of these kinds that the type sends (`device/combine.cuh`).
@@ -157,12 +157,25 @@ impl DeviceType {
 
     /// Whether the type sends messages that merge.
     pub(crate) fn combines(&self) -> bool {
-        self.text.contains(COMBINER_OF)
+        self.has(COMBINER_OF)
+    }
+
+    /// The rest of the line behind a piece of code. A `#line` directive does not count: an author chooses its file name, and no other
+    /// name can hold a space or punctuation.
+    fn code_after(&self, code: &str) -> Option<&str> {
+        self.text.match_indices(code).find_map(|(at, _)| {
+            let line = self.text[..at].rsplit('\n').next()?;
+            (!line.starts_with("#line ")).then(|| self.text[at + code.len()..].lines().next().unwrap_or_default())
+        })
+    }
+
+    fn has(&self, code: &str) -> bool {
+        self.code_after(code).is_some()
     }
 
     /// The value of a constant of the text, which is in decimal.
     fn declared(&self, name: &str) -> Option<u32> {
-        let (_, rest) = self.text.split_once(&format!("constexpr u32 {name} = "))?;
+        let rest = self.code_after(&format!("constexpr u32 {name} = "))?;
         rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
     }
 
@@ -174,7 +187,7 @@ impl DeviceType {
     /// Whether its width is `warp` or `block`.
     #[must_use]
     pub fn is_wide(&self) -> bool {
-        self.text.contains("constexpr u32 WIDTH = WIDTH_")
+        self.has("constexpr u32 WIDTH = WIDTH_")
     }
 
     /// Whether a batch of its handlers can take seconds, so that each invocation shows progress (`device/progress.cuh`).
@@ -216,12 +229,12 @@ impl DeviceType {
 
     /// Whether the text may call `Ctx::broadcast`.
     pub(crate) fn may_broadcast(&self) -> bool {
-        self.text.contains(".broadcast(") || self.text.contains(".broadcast<")
+        self.has(".broadcast(") || self.has(".broadcast<")
     }
 
     /// Whether the text may call `Ctx::after`. A false positive only reserves timer slots that stay unused.
     pub(crate) fn may_set_timers(&self) -> bool {
-        self.text.contains("after(") || self.text.contains("after<")
+        self.has("after(") || self.has("after<")
     }
 
     /// The namespace of the type at `index` of a build.
@@ -244,7 +257,7 @@ impl DeviceType {
         let _ = writeln!(
             out,
             "// {}\nnamespace {namespace} {{\nstatic constexpr u32 OWN_TAG = {:#x}u;",
-            self.name,
+            self.name.escape_debug(),
             self.tag()
         );
         for kind in &self.kinds {

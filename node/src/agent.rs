@@ -12,6 +12,7 @@
 
 mod borders;
 mod migration;
+mod packages;
 mod redeploy;
 mod storage;
 mod streams;
@@ -26,7 +27,6 @@ use std::{
 
 use bytes::Bytes;
 use ringfleet_abi::{DeviceIndex, LostReason, Status, WorkerCounters};
-use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::{CodeChanges, process::ENDS_WITHIN};
 use ringfleet_proto::{
@@ -46,6 +46,7 @@ use crate::{
     keeper::{Back, Returns},
     links::{Link, LinkEvent, Links},
     membership::{DeviceChange, Membership, Report, Request},
+    packages::{Catalog, Packages},
     pump::{DeviceEvent, Next, Pump, STOP_LIMIT},
     shared::{Shared, TURN_OVERDUE},
     spans::Collector,
@@ -147,7 +148,8 @@ pub struct Agent {
     pumps_at: Instant,
     shared: Arc<Shared>,
     view: Option<Arc<NodeView>>,
-    types: TypeRegistry,
+    types: Catalog,
+    packages: Packages,
     storage: Option<Storage>,
     tables: Tables,
     spans: Collector,
@@ -208,6 +210,7 @@ impl Agent {
         }
         Self {
             tables: Tables::new(&env, membership.requests.clone(), notify.clone()),
+            packages: Packages::new(&env, membership.requests.clone(), notify.clone()),
             spans: Collector::new(shared.clone(), membership.incarnation.0, membership.supplement.clone()),
             followed: supplement::Followed::default(),
             env,
@@ -223,7 +226,7 @@ impl Agent {
             notify,
             shared,
             view: None,
-            types: TypeRegistry::default(),
+            types: Catalog::default(),
             storage: None,
             applied_index: 0,
             released: Vec::new(),
@@ -333,6 +336,11 @@ impl Agent {
             progress = true;
         }
         progress |= self.act(now);
+        // Each needs the protocol without a waiting action.
+        if self.turn_packages() {
+            self.act(now);
+            progress = true;
+        }
         progress |= self.tables.turn(self.seats.iter().filter_map(|seat| seat.pump.as_ref()), &mut self.proto);
         // The actions may have made room for egress that the pumps will not announce again.
         progress || (self.proto.can_take_egress(now) > 0 && self.pumps().any(Pump::has_events))
@@ -353,7 +361,9 @@ impl Agent {
             if let Some(view) = &view {
                 tracing::debug!(index = view.index, members = view.members.len(), "view");
                 let tables = self.membership.tables.borrow().clone();
-                self.tables.follow(&tables, view, &mut self.proto);
+                let supplement = self.membership.supplement.borrow().clone();
+                self.packages.follow(&supplement.packages, view, &mut self.proto);
+                self.tables.follow(tables, view, &mut self.proto);
                 self.follow_supplement();
                 self.spans.follow(view, self.seats.iter().filter_map(|seat| seat.pump.as_ref()));
                 self.proto.handle_view(now, view);
@@ -477,6 +487,7 @@ impl Agent {
                     self.returns.lose(known_as, closed.device);
                 }
                 DeviceEvent::Status(status) if self.spans.handle_status(members, status, now, &mut self.proto) => {}
+                DeviceEvent::Status(status) if self.packages.handle_status(device, status) => {}
                 DeviceEvent::Status(status) if self.tables.handle_status(device, status) => {}
                 DeviceEvent::Status(status)
                     if self.storage.as_mut().is_some_and(|it| it.handle_status(device, pump.images(), status)) => {}
@@ -693,6 +704,7 @@ impl Agent {
         self.shared.update(|snapshot| {
             snapshot.ledger = ledger;
             snapshot.topics = self.proto.topic_stats();
+            snapshot.packages = self.packages.stats();
             snapshot.tables = self.tables.stats();
             snapshot.producers = crate::metrics::Producers::new(self.proto.producer_stats(), self.view.as_deref());
             snapshot.key_texts = crate::metrics::KeyTexts::new(self.proto.key_text_stats(), self.view.as_deref());
@@ -803,6 +815,7 @@ impl Agent {
                     let pump = Pump::start(&self.env, device, started, self.notify.clone());
                     seat.pump = Some(pump.map_err(|error| Ended::Failed(NodeError::Thread(error)))?);
                     (seat.failed, seat.lost_at) = (false, None);
+                    seat.pump.iter().for_each(|pump| self.packages.device_back(pump));
                     seat.pump.iter().for_each(|pump| self.tables.device_back(pump));
                     seat.pump.iter().for_each(|pump| self.spans.device_back(pump));
                     self.proto.device_back(now, device);
@@ -824,6 +837,7 @@ impl Agent {
         let seat = &mut self.seats[at];
         let Some(pump) = seat.pump.take() else { return };
         let (device, place) = (seat.known_as, seat.places[0]);
+        self.packages.device_lost(pump.index());
         self.tables.device_lost(pump.index());
         let account = self.proto.device_lost(self.now(), pump.index());
         let (counters, changes) = (pump.counters(), pump.code_changes().pop().unwrap_or_default());

@@ -46,6 +46,8 @@ mod memory;
 pub mod metrics;
 #[doc(hidden)]
 pub mod overload;
+#[doc(hidden)]
+pub mod packages;
 mod pages;
 pub mod pump;
 pub mod report;

@@ -23,6 +23,7 @@ use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{DeviceIndex, Incarnation, NodeId, SessionId};
 use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::durability::{GroupEvent, GroupProgress};
+use ringfleet_proto::control::packages::{PackageBytes, PackageReport};
 use ringfleet_proto::control::tables::{TableReport, TableView, TypeTables};
 use ringfleet_proto::control::upkeep::{UpkeepAnswer, UpkeepCall};
 use ringfleet_proto::control::{
@@ -137,6 +138,15 @@ pub enum Request {
         report: TableReport,
         /// Where the answer goes.
         answer: oneshot::Sender<Result<TableView, Failure>>,
+    },
+    /// Reports on uploaded types, or asks for a package. Tried once.
+    Packages {
+        /// How far the node has come.
+        reports: Vec<PackageReport>,
+        /// The digest of a package.
+        wanted: Option<String>,
+        /// Where the answer goes.
+        answer: oneshot::Sender<Result<Option<PackageBytes>, Failure>>,
     },
     /// A call about jobs on the store. Tried once.
     Upkeep {
@@ -457,7 +467,9 @@ impl Member {
     async fn show_view(&self, view: NodeView, table_types: &[String]) -> Arc<NodeView> {
         self.coordinators.learn(&view.coordinators);
         let mut tables = TableView::default();
-        while view.sets.iter().any(|set| table_types.contains(&set.actor_type)) {
+        let supplement = self.channels.supplement.borrow().clone();
+        let is_uploaded = |name: &str| supplement.packages.held.iter().any(|it| it.name == name);
+        while view.sets.iter().any(|set| table_types.contains(&set.actor_type) || is_uploaded(&set.actor_type)) {
             match self.report_tables(TableReport::default()).await {
                 Ok(current) => tables = current,
                 // A coordinator that does not know the request has no tables.
@@ -513,6 +525,13 @@ impl Member {
                         let _ = answer.send(member.report_tables(report).await);
                     };
                     self.env.spawn("tables", ask).detach();
+                }
+                Request::Packages { reports, wanted, answer } => {
+                    let member = self.clone();
+                    let ask = async move {
+                        let _ = answer.send(member.report_packages(reports, wanted).await);
+                    };
+                    self.env.spawn("packages", ask).detach();
                 }
                 Request::Upkeep { call, answer } => {
                     let member = self.clone();
@@ -629,6 +648,19 @@ impl Member {
         {
             NodeAnswer::Tables(tables) => Ok(tables),
             other => Err(Failure::Unknown { message: format!("unexpected answer to a report on tables: {other:?}") }),
+        }
+    }
+
+    async fn report_packages(
+        &self,
+        reports: Vec<PackageReport>,
+        wanted: Option<String>,
+    ) -> Result<Option<PackageBytes>, Failure> {
+        let (incarnation, deadline_ms) = (self.joined.incarnation, millis(REQUEST_DEADLINE));
+        let request = NodeRequest::Packages { incarnation, reports, wanted, deadline_ms };
+        match self.coordinators.call(&request, REQUEST_DEADLINE).await? {
+            NodeAnswer::Package(package) => Ok(package),
+            other => Err(Failure::Unknown { message: format!("unexpected answer about packages: {other:?}") }),
         }
     }
 

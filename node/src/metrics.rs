@@ -25,6 +25,7 @@ mod durability;
 mod health;
 mod key_texts;
 mod overload;
+mod packages;
 mod producers;
 mod profile;
 mod rates;
@@ -46,6 +47,7 @@ pub use self::producers::Producers;
 use crate::config::MetricsDetail;
 #[doc(hidden)]
 pub use crate::gate::{Payer, RateUsage};
+pub use crate::packages::PackageStats;
 use crate::shared::Snapshot;
 #[doc(hidden)]
 pub use crate::spans::SpanStats;
@@ -78,6 +80,7 @@ pub(crate) fn render_in(scope: Option<&Scope>, snapshot: &Snapshot) -> Result<St
     profile::render(&page, &snapshot.telemetry)?;
     rates::render(&page, &snapshot.rates)?;
     safe_mode::render(&page, &snapshot.device_health)?;
+    packages::render(&page, &snapshot.packages)?;
     tables::render(&page, &snapshot.tables)?;
     tenants::render(&page, snapshot)?;
     traffic::render(&page, snapshot)?;

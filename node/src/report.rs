@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, STATE_BYTES_MAX};
+use ringfleet_actor::loaded::ActorType;
 use ringfleet_actor::{FieldDescriptor, FieldType, KindDescriptor, TypeDescriptor, TypeRegistry};
 use ringfleet_gpu::process::Facts;
 use ringfleet_ir::floats::Format;
@@ -56,10 +57,18 @@ pub fn types(registry: &TypeRegistry) -> Vec<TypeReport> {
 /// The report of a linked type.
 #[must_use]
 pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
+    report_of(&ActorType::Linked(ty))
+}
+
+/// The report of a linked or uploaded type.
+#[doc(hidden)]
+#[must_use]
+pub fn report_of(whole: &ActorType) -> TypeReport {
+    let ty = whole.descriptor();
     let layout: Vec<String> = ty.state.iter().map(|field| format!("{}: {}", field.name, field.ty)).collect();
     let is_large = ty.state_bytes > STATE_BYTES_MAX;
     let small_state = if is_large { &[] } else { ty.state };
-    let (sent, state) = (ty.sent_messages(), fields(small_state));
+    let (sent, state) = (whole.sent_messages(), fields(small_state));
     let (mut enums, mut shapes) = (BTreeMap::new(), BTreeMap::new());
     let mut describe = |prefix: &str, descriptors| {
         leaves(descriptors, &mut |field, ty| {
@@ -78,11 +87,11 @@ pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
     let described: usize = state.iter().map(|field| TypedField::from(field).shape.bytes()).sum();
     // A descriptor without code was written by hand, and may just omit fields.
     let padding_bytes =
-        if ty.code.tree.is_empty() || is_large { 0 } else { ty.state_bytes.saturating_sub(described) as u32 };
+        if !whole.is_described() || is_large { 0 } else { ty.state_bytes.saturating_sub(described) as u32 };
     let mut report = TypeReport {
         name: ty.name.to_owned(),
         width: ty.width.to_string(),
-        code_hash: ty.code_hash(),
+        code_hash: whole.code_hash(),
         layout_hash: ty.layout_hash,
         state_bytes: ty.state_bytes as u32,
         max_sends: ty.max_sends as u16,
@@ -93,8 +102,8 @@ pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
         enums,
         shapes,
         padding_bytes,
-        topics: ty.topics().into_iter().map(|(name, kind)| TopicReport { name: name.to_owned(), kind }).collect(),
-        files: ty.source_files().into_iter().map(str::to_owned).collect(),
+        topics: whole.topics().into_iter().map(|(name, kind)| TopicReport { name: name.to_owned(), kind }).collect(),
+        files: whole.source_files().into_iter().map(str::to_owned).collect(),
     };
     if is_large {
         report.set_large_fields(None, ty.state_bytes, large_fields(ty.state));
@@ -106,8 +115,8 @@ pub fn type_report(ty: &'static TypeDescriptor) -> TypeReport {
 }
 
 /// The part of a type's report that describes its messages in the topic with this tag.
-pub(crate) fn published_part(ty: &'static TypeDescriptor, tag: u32) -> TypeReport {
-    let TypeReport { mut topics, mut replies, mut enums, mut shapes, .. } = type_report(ty);
+pub(crate) fn published_part(ty: &ActorType, tag: u32) -> TypeReport {
+    let TypeReport { mut topics, mut replies, mut enums, mut shapes, .. } = report_of(ty);
     topics.retain(|topic| fnv1a32(topic.name.as_bytes()) == tag);
     replies.retain(|message| topics.iter().any(|topic| topic.kind == message.kind));
     let is_needed = |path: &str| {

@@ -119,7 +119,8 @@ async fn run_agent(
     };
     let identity = load()?;
     check_identity(&config, &identity)?;
-    crate::tables::check_declarations(&types).map_err(|reason| NodeError::Tables { reason })?;
+    crate::tables::check_declarations(types.iter().map(ringfleet_actor::loaded::ActorType::Linked))
+        .map_err(|reason| NodeError::Tables { reason })?;
     let mut link_config = LinkConfig::for_data(config.listen.ip());
     if let Some(bytes) = options.datagram_bytes_max {
         link_config = link_config.with_mtu_bytes_max(bytes);

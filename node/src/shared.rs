@@ -111,6 +111,8 @@ pub struct Snapshot {
     /// Named producers.
     #[doc(hidden)]
     pub producers: crate::metrics::Producers,
+    /// The uploaded types that it holds.
+    pub packages: crate::metrics::PackageStats,
     /// The shared tables that it holds.
     pub tables: crate::metrics::TableStats,
     #[doc(hidden)]

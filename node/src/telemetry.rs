@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ringfleet_abi::{SetId, WorkerCounters};
-use ringfleet_actor::TypeRegistry;
 use ringfleet_env::Instant;
 use ringfleet_gpu::hot_keys::HotKey;
 use ringfleet_gpu::profile::{Activity, Profile};
@@ -14,6 +13,7 @@ use ringfleet_proto::{
     telemetry::{Histogram, SetTraffic},
 };
 
+use crate::packages::Catalog;
 use crate::{agent::device_index, pump::Pump};
 
 /// Worker skew is computed over windows of this length.
@@ -98,10 +98,16 @@ impl Telemetry {
         }
     }
 
+    /// The actor types have changed.
+    pub(crate) fn forget_handlers(&mut self) {
+        self.handlers = Arc::default();
+    }
+
     /// Takes the profiles of a device whose members have `places` in the configuration.
-    pub(crate) fn collect_profiles(&mut self, types: &TypeRegistry, places: &[usize], pump: Option<&Pump>) {
+    pub(crate) fn collect_profiles(&mut self, types: &Catalog, places: &[usize], pump: Option<&Pump>) {
         if self.handlers.is_empty() {
-            let names = types.iter().flat_map(|ty| ty.kinds.iter().map(move |kind| (ty.name, kind)));
+            let types = types.all().into_iter().map(|ty| ty.descriptor());
+            let names = types.flat_map(|ty| ty.kinds.iter().map(move |kind| (ty.name, kind)));
             self.handlers =
                 Arc::new(names.map(|(ty, kind)| (Activity::handler(ty, kind.kind), (ty, kind.name))).collect());
         }

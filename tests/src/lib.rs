@@ -14,6 +14,8 @@ pub mod scribe;
 pub mod streams;
 pub mod summer;
 pub mod tabled;
+pub mod tills;
+pub mod uploads;
 pub mod wallet;
 
 use ringfleet_actor::TypeDescriptor;

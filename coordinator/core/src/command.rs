@@ -1,6 +1,7 @@
 //! What can be in the log, and what comes of it.
 
 use crate::groups::GroupCommand;
+use crate::packages::PackageCommand;
 use crate::placement::PlacementCommand;
 use crate::rules::Rules;
 use crate::security::SecurityCommand;
@@ -166,6 +167,8 @@ record! {
         Group(GroupCommand),
         /// Shared tables.
         Table(TableCommand),
+        /// Uploaded actor types.
+        Package(PackageCommand),
         /// Durable topics.
         Topic(TopicVerb),
         /// Credentials and the audit log.
@@ -254,7 +257,7 @@ impl CommandBody {
         };
         has_lineage
             || matches!(self, Self::Placement(PlacementCommand::Upgraded { .. }) | Self::Upkeep(_) | Self::Import(_))
-            || matches!(self, Self::Group(GroupCommand::Delete { .. }))
+            || matches!(self, Self::Group(GroupCommand::Delete { .. }) | Self::Package(_))
     }
 
     /// The set that it applies.
@@ -401,6 +404,10 @@ impl std::fmt::Display for Command {
             CommandBody::Security(SecurityCommand::Change(_)) => f.write_str("a change of a credential"),
             CommandBody::Security(SecurityCommand::Tenant(_)) => f.write_str("a change of a tenant"),
             CommandBody::Security(_) => f.write_str("an entry of the audit log"),
+            CommandBody::Package(PackageCommand::Requested(_)) => f.write_str("a change of an uploaded actor type"),
+            CommandBody::Package(PackageCommand::Reported { incarnation, .. }) => {
+                write!(f, "packages of {incarnation}")
+            }
             CommandBody::Upkeep(_) => f.write_str("a report on the store"),
             CommandBody::Import(_) => f.write_str("the import of a security backup"),
             CommandBody::Placement(command) => f.write_str(command.name()),

@@ -51,6 +51,8 @@ pub mod limits;
 mod names;
 pub mod operations;
 #[doc(hidden)]
+pub mod packages;
+#[doc(hidden)]
 pub mod placement;
 pub mod planner;
 pub mod query;

@@ -328,7 +328,7 @@ fn gpus(node: &str, devices: &[DeviceReport]) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn actor_type(report: &TypeReport, allows_wide: bool) -> Result<(), Refusal> {
+pub(crate) fn actor_type(report: &TypeReport, allows_wide: bool) -> Result<(), Refusal> {
     name("actor type", &report.name)?;
     let state_bytes_max = if allows_wide && report.is_wide() { WIDE_STATE_BYTES_MAX } else { STATE_BYTES_MAX };
     within("bytes of state", report.state_bytes as usize, state_bytes_max)?;

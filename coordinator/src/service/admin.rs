@@ -25,7 +25,9 @@ impl Service {
         mut request: AdminRequest,
     ) -> Result<Said<AdminAnswer>, Failure> {
         let deadline = self.deadline(request.deadline_ms);
-        let mut reply = if let Some(verb) = request.tables.take() {
+        let mut reply = if let Some(verb) = request.packages.take() {
+            AdminReply::Packages(self.package_request(operation, *verb, deadline).await?)
+        } else if let Some(verb) = request.tables.take() {
             AdminReply::Tables(self.table_request(scope, operation, *verb, deadline).await?)
         } else if let Some(verb) = request.topics.take() {
             AdminReply::Topics(self.topic_request(operation, *verb, deadline).await?)

@@ -12,6 +12,7 @@ mod connectors;
 mod groups;
 mod node;
 mod origin;
+mod packages;
 mod placement;
 mod security;
 mod tables;
@@ -163,6 +164,8 @@ impl Service {
         let change = operation.origin.as_ref().map(|origin| (origin.action.as_str(), origin.target.as_str()));
         let (action, target) = change.unwrap_or((verb.name(), ""));
         let (action, what) = match (&request.tables, &request.topics, request.security.as_deref()) {
+            _ if request.packages.is_some() && verb != Verb::Types => (action, Some("change or fetch actor types")),
+            _ if request.packages.is_some() => (action, Some(verb.name())),
             (Some(_), ..) if verb != Verb::Types => (action, Some("change tables")),
             (None, Some(_), _) if verb != Verb::Types => (action, Some("make this change to a durable topic")),
             (None, None, Some(SecurityVerb::Change(_))) => (action, Some("change credentials")),

@@ -121,6 +121,7 @@ impl Service {
                 have_topics,
                 have_borders,
                 have_provenance,
+                have_packages,
                 rules,
             } => {
                 if let Some(answer) = self.note_upgraded(caller, incarnation, rules).await? {
@@ -135,6 +136,7 @@ impl Service {
                     || have_topics.map(|_| state.provenance_sets()).filter(|sets| *sets != have_provenance);
                 return Ok(topics
                     .or_else(borders)
+                    .or_else(|| have_packages.and_then(|have| state.package_views(have)).map(NodeAnswer::Packages))
                     .or_else(|| provenance().map(NodeAnswer::Provenance))
                     .map_or(view, Said::Answer));
             }
@@ -172,6 +174,9 @@ impl Service {
             }
             NodeRequest::Tables { incarnation, report, deadline_ms } => {
                 self.tables_reported(caller, incarnation, report, self.deadline(deadline_ms)).await
+            }
+            NodeRequest::Packages { incarnation, reports, wanted, deadline_ms } => {
+                self.packages_reported(caller, incarnation, (reports, wanted), self.deadline(deadline_ms)).await
             }
             NodeRequest::DeclareTables { incarnation, tables, deadline_ms } => {
                 let body = CommandBody::Placement(PlacementCommand::Upgraded { incarnation, tables });

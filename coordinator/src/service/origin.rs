@@ -5,6 +5,7 @@ use ringfleet_control::audit::{DETAIL_BYTES_MAX, Origin, TEXT_BYTES_MAX, clip};
 use ringfleet_control::backup::ImportStep;
 use ringfleet_control::credentials::{Credential, CredentialChange, SecurityVerb};
 use ringfleet_control::durability::RestoreRequest;
+use ringfleet_control::packages::PackageVerb;
 use ringfleet_control::tables::TableVerb;
 use ringfleet_control::tenants::TenantChange;
 use ringfleet_control::topics::TopicVerb;
@@ -51,6 +52,9 @@ fn to(action: &str, target: impl ToString, detail: Value) -> Option<Change<'_>> 
 
 /// The order is that of [`AdminRequest::access`]. No match has a wildcard, so that a new request cannot be left out.
 fn change(request: &AdminRequest) -> Option<Change<'_>> {
+    if let Some(verb) = &request.packages {
+        return of_package(verb);
+    }
     match (request.tables.as_deref(), request.topics.as_deref(), request.security.as_deref()) {
         (Some(verb), ..) => of_table(verb),
         (None, Some(verb), _) => of_topic(verb),
@@ -113,6 +117,21 @@ fn apply(set: SetDefinition) -> Option<Change<'static>> {
 fn restore(request: &RestoreRequest) -> Option<Change<'static>> {
     let sets: Vec<&str> = request.sets.iter().map(|set| set.document.metadata.name.as_str()).collect();
     to("restore", &request.checkpoint.prefix, json!({ "checkpoint": request.checkpoint.id, "sets": sets }))
+}
+
+fn of_package(verb: &PackageVerb) -> Option<Change<'static>> {
+    match verb {
+        PackageVerb::List { .. } | PackageVerb::Fetch { .. } => None,
+        PackageVerb::Put { name, tenant, version, package, options } => {
+            let detail =
+                json!({ "digest": package.digest(), "tenant": tenant, "note": version.note, "options": options });
+            to("put_type", name, detail)
+        }
+        PackageVerb::Rollback { name, version, options } => {
+            to("roll_back_type", name, json!({ "version": version, "options": options }))
+        }
+        PackageVerb::Delete { name } => to("delete_type", name, Value::Null),
+    }
 }
 
 fn of_table(verb: &TableVerb) -> Option<Change<'static>> {

@@ -131,6 +131,7 @@ fn a_follower_that_missed_more_than_the_log_keeps_gets_a_snapshot() {
                             force: false,
                             key_types: false,
                             tables: None,
+                            packages: None,
                             topics: None,
                             security: None,
                             connectors: None,
@@ -208,6 +209,7 @@ fn a_leader_that_is_cut_off_grants_no_lease_and_answers_no_read() {
             force: false,
             key_types: false,
             tables: None,
+            packages: None,
             topics: None,
             security: None,
             connectors: None,
@@ -242,6 +244,7 @@ fn without_a_quorum_reads_and_writes_say_so_by_their_deadline() {
                 force: false,
                 key_types: false,
                 tables: None,
+                packages: None,
                 topics: None,
                 security: None,
                 connectors: None,
@@ -303,6 +306,7 @@ fn a_node_that_stops_renewing_is_lost_after_its_lease_and_fenced_for_good() {
             have_topics: None,
             have_borders: None,
             have_provenance: Vec::new(),
+            have_packages: None,
             rules: 0,
         };
         assert_eq!(code(cluster.node_operate("n2", watch).await), RefusalCode::Fenced);
@@ -365,6 +369,7 @@ fn a_set_is_scaled_and_deleted_through_its_node() {
                 have_topics: None,
                 have_borders: None,
                 have_provenance: Vec::new(),
+                have_packages: None,
                 rules: 0,
             };
             if let NodeAnswer::ViewChanged(change) = cluster.node_operate("n1", watch).await.unwrap() {
@@ -379,6 +384,7 @@ fn a_set_is_scaled_and_deleted_through_its_node() {
             have_topics: None,
             have_borders: None,
             have_provenance: Vec::new(),
+            have_packages: None,
             rules: 0,
         };
         let unchanged = cluster.node_operate("n1", watch).await.unwrap();
@@ -401,6 +407,7 @@ fn a_waiting_watch_is_answered_when_something_changes() {
             have_topics: None,
             have_borders: None,
             have_provenance: Vec::new(),
+            have_packages: None,
             rules: 0,
         };
         let began_ns = env.monotonic_ns();
@@ -434,6 +441,7 @@ fn roles_names_and_bytes_that_do_not_fit_are_refused() {
             force: false,
             key_types: false,
             tables: None,
+            packages: None,
             topics: None,
             security: None,
             connectors: None,
@@ -486,6 +494,7 @@ fn sessions_are_looked_up_by_nodes() {
             force: false,
             key_types: false,
             tables: None,
+            packages: None,
             topics: None,
             security: None,
             connectors: None,
@@ -519,6 +528,7 @@ fn sessions_are_kept_and_closed_by_who_opened_them_and_by_nobody_else() {
                         force: false,
                         key_types: false,
                         tables: None,
+                        packages: None,
                         topics: None,
                         security: None,
                         connectors: None,

@@ -69,6 +69,7 @@ impl Caller {
             force: false,
             key_types: false,
             tables: None,
+            packages: None,
             topics: None,
             security: None,
             connectors: None,
@@ -180,6 +181,7 @@ impl Node {
             have_topics: None,
             have_borders: None,
             have_provenance: Vec::new(),
+            have_packages: None,
             rules: 0,
         };
         self.caller.call(encode(&request).unwrap()).await

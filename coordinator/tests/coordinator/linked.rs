@@ -137,6 +137,7 @@ impl Asker {
             force: false,
             key_types: false,
             tables: None,
+            packages: None,
             topics: None,
             security: None,
             connectors: None,

@@ -194,6 +194,7 @@ fn a_new_coordinator_that_hears_nothing_of_the_leader_does_not_vote() {
                 force: false,
                 key_types: false,
                 tables: None,
+                packages: None,
                 topics: None,
                 security: None,
                 connectors: None,

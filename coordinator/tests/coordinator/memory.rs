@@ -266,6 +266,7 @@ impl Cluster {
                     force: false,
                     key_types: false,
                     tables: None,
+                    packages: None,
                     topics: None,
                     security: None,
                     connectors: None,

@@ -169,6 +169,7 @@ fn a_new_cluster_has_the_newest_rules_and_answers_old_callers_in_their_format() 
             force: false,
             key_types: false,
             tables: None,
+            packages: None,
             topics: None,
             security: None,
             connectors: None,

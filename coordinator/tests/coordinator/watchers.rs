@@ -98,6 +98,7 @@ async fn fetch(service: &Service, have_index: u64) -> Bytes {
         force: false,
         key_types: false,
         tables: None,
+        packages: None,
         topics: None,
         security: None,
         connectors: None,

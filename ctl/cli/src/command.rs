@@ -258,7 +258,7 @@ impl Command {
             Self::Config(verb) => done(cmd::config::run(app, &verb)),
             Self::Completions(args) => done(completions::run(&args)),
             Self::Version => done(cmd::version::run(app)),
-            Self::Check(args) => done(cmd::check::run(&app.types, app.global.output, &args)),
+            Self::Check(args) => boxed::check(app, args),
             Self::Codegen(args) => done(cmd::codegen::run(&app.types, app.global.output, &args)),
             Self::Compile(args) => done(cmd::compile::run(&app.types, app.global.output, &args)),
             Self::Table(verb) => boxed::table(app, verb),

@@ -47,8 +47,9 @@ impl Write for Stderr {
 /// Installs the logger. Long-running processes log at `info` by default.
 pub(crate) fn start(global: &GlobalArgs, long_running: bool) -> CtlResult {
     let filter = global.log.as_deref().unwrap_or(if long_running { LOG_DEFAULT } else { "warn" });
+    // Cranelift logs every function that it compiles at `info`.
     let filter = EnvFilter::builder()
-        .parse(filter)
+        .parse(format!("cranelift=off,{filter}"))
         .map_err(|error| CtlError::usage(format!("reading the log filter `{filter}`"), error))?;
     // Internal errors would be reported with `eprintln!`, which panics on a full disk.
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Stderr).log_internal_errors(false);

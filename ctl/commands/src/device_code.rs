@@ -1,8 +1,13 @@
 //! What `check`, `codegen` and `compile` share: the actor types and GPU architectures to generate code for.
 
+use std::collections::BTreeMap;
+use std::path::Path;
+
 use clap::{Args, ValueEnum};
 use ringfleet_actor::TypeDescriptor;
-use ringfleet_gpu::cuda::types::device_type;
+use ringfleet_actor::loaded::{Loaded, interpret};
+use ringfleet_actor::package::EXTENSION;
+use ringfleet_gpu::cuda::types::{device_type, uploaded_device_type};
 use ringfleet_kernels::{Arch, DeviceType, Geometry, Unit, Variant};
 use serde::Serialize;
 
@@ -90,7 +95,7 @@ impl From<Target> for String {
 
 #[derive(Debug, Args)]
 pub(crate) struct Selection {
-    /// Actor types of this binary [default: all].
+    /// Actor types of this binary, or files of packages [default: all of this binary].
     #[arg(value_name = "TYPE")]
     types: Vec<String>,
     /// GPU architectures, separated by commas.
@@ -106,23 +111,47 @@ impl Selection {
         targets
     }
 
-    /// The device code of the selected types, by name. A type written without the macros has none, and is left out unless it is named.
-    pub(crate) fn types(&self, linked: &[&'static TypeDescriptor]) -> CtlResult<Vec<DeviceType>> {
+    /// The selected names that are neither linked types nor files of packages.
+    pub(crate) fn unknown<'a>(&'a self, linked: &'a [&'static TypeDescriptor]) -> impl Iterator<Item = &'a String> {
+        self.not_linked(linked).filter(|name| Path::new(name).extension().is_none_or(|it| it != EXTENSION))
+    }
+
+    fn not_linked<'a>(&'a self, linked: &'a [&'static TypeDescriptor]) -> impl Iterator<Item = &'a String> {
+        self.types.iter().filter(|name| linked.iter().all(|ty| ty.name != *name))
+    }
+
+    /// The device code of the selected types: the linked ones by name, and then packages, of which `uploaded` has those that are not
+    /// files. A type written without the macros has none, and is left out unless it is named.
+    pub(crate) fn types(
+        &self,
+        linked: &[&'static TypeDescriptor],
+        uploaded: &BTreeMap<String, Vec<u8>>,
+    ) -> CtlResult<Vec<DeviceType>> {
         const ATTEMPT: &str = "generating device code";
         let mut linked = linked.to_vec();
         linked.sort_by_key(|ty| ty.name);
-        if let Some(unknown) = self.types.iter().find(|name| linked.iter().all(|ty| ty.name != *name)) {
+        if let Some(unknown) = self.unknown(&linked).find(|name| !uploaded.contains_key(*name)) {
             let known: Vec<&str> = linked.iter().map(|ty| ty.name).collect();
             let cause = format!("actor type {unknown} is not in this build; it has {}", known.join(", "));
             return Err(CtlError::usage(ATTEMPT, cause));
         }
+        let packaged = self.not_linked(&linked).map(|name| {
+            let bytes = match uploaded.get(name) {
+                Some(bytes) => bytes.clone(),
+                None => crate::cmd::uploads::read(Path::new(name))?.0,
+            };
+            let code = Loaded::new(&bytes, interpret).map_err(|cause| CtlError::failed(ATTEMPT, cause))?;
+            uploaded_device_type(&code).map_err(|error| CtlError::failed(ATTEMPT, error))
+        });
+        let packaged = packaged.collect::<CtlResult<Vec<_>>>()?;
         linked.retain(|ty| match self.types.is_empty() {
             true => !ty.code.tree.is_empty(),
             false => self.types.iter().any(|name| name == ty.name),
         });
-        if linked.is_empty() {
+        if linked.is_empty() && packaged.is_empty() {
             return Err(CtlError::failed(ATTEMPT, "this build has no actor type that runs on GPUs"));
         }
-        linked.iter().map(|ty| device_type(ty).map_err(|error| CtlError::failed(ATTEMPT, error))).collect()
+        let linked = linked.iter().map(|ty| device_type(ty).map_err(|error| CtlError::failed(ATTEMPT, error)));
+        linked.chain(packaged.into_iter().map(Ok)).collect()
     }
 }

@@ -12,6 +12,7 @@ import { NodesPage } from "./cluster/nodes";
 import { OverviewPage, type Point } from "./cluster/overview";
 import { ShardsPage } from "./cluster/shards";
 import { TablesPage } from "./cluster/tables";
+import { TypesPage } from "./cluster/uploads";
 import type { Failures, Overview } from "./cluster/types";
 import { clock } from "./format";
 import { POLL_MS, useGet } from "./hooks";
@@ -36,6 +37,7 @@ const CLUSTER_TABS = {
   nodes: "Nodes",
   shards: "Shards",
   sets: "Sets",
+  types: "Types",
   tables: "Tables",
   connectors: "Connectors",
   checkpoints: "Checkpoints",
@@ -125,6 +127,7 @@ export function Shell({ about, gatewayError }: { about: About; gatewayError?: Ap
     if (tab === "sets" || !overview) return <SetsPage overview={overview} failures={failures} />;
     if (tab === "nodes") return <NodesPage overview={overview} />;
     if (tab === "shards") return <ShardsPage overview={overview} />;
+    if (tab === "types") return <TypesPage />;
     if (tab === "tables") return <TablesPage />;
     if (tab === "connectors") return <ConnectorsPage />;
     if (tab === "checkpoints") return <CheckpointsPage overview={overview} />;

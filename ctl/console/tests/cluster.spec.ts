@@ -196,6 +196,18 @@ test("a model is listed with its versions, and a rollback shows", async ({ page 
   await look(page, "tables");
 });
 
+test("an uploaded type is listed with its version", async ({ page }) => {
+  site.run("actor", "put", resolve("../../kernels/actors/tests/fixtures/till.1.rfpk"), "--note", MARKUP);
+  await open(page, "viewer");
+  await go(page, "Types");
+  const rows = card(page, "Type till").locator("tbody tr");
+  await expect(rows).toContainText(["1current"]);
+  await expect(rows.first()).toContainText(MARKUP);
+  await look(page, "types");
+  site.run("actor", "delete", "till");
+  await expect(card(page, "Types")).toContainText("No actor type is uploaded");
+});
+
 test("512 devices and 65,000 shards keep the page small", async ({ page, request }) => {
   const real = (await (await request.get(`${url}cluster`, as("viewer"))).json()) as Overview;
   const nodes = Array.from({ length: 64 }, (_, at) => `gpu${at}`);

@@ -55,6 +55,8 @@ pub enum Subject {
     Failures,
     /// Shared tables and models, with their versions.
     Tables,
+    /// Uploaded actor types, with their versions.
+    Types,
     /// The latest reports of connectors.
     Connectors,
 }
@@ -103,6 +105,7 @@ pub(crate) fn routes() -> Router<Shared> {
         .route("/console/cluster/shards", get(async |request| survey(request, Subject::Shards).await))
         .route("/console/cluster/failures", get(async |request| survey(request, Subject::Failures).await))
         .route("/console/cluster/tables", get(async |request| survey(request, Subject::Tables).await))
+        .route("/console/cluster/types", get(async |request| survey(request, Subject::Types).await))
         .route("/console/cluster/connectors", get(async |request| survey(request, Subject::Connectors).await))
         .route("/console/cluster/deadletters", get(async |request| survey(request, Subject::DeadLetters).await));
     FILES.into_iter().fold(router, |router, (path, kind, text)| router.route(path, get(async move || file(kind, text))))

@@ -120,6 +120,10 @@ store:
 # The release's namespace is the tenant `default`.
 tenants: []
 
+# Uploaded actor types, which each install and upgrade makes current. A ConfigMap has the package under the key package.rfpk:
+#   card: {configMap: card-v7, extraArgs: [--for-tenant=shop]}
+actorTypes: {}
+
 # Reconciles the ActorSet resources of the release's namespace and of `tenants`.
 controller:
   enabled: true

@@ -42,6 +42,18 @@ impl Combiner {
         Self(self.0 | code << offset)
     }
 
+    /// The combiner with this [encoding](Self::bits), if it merges aligned fields within a message of so many bytes and one slot.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_bits(bits: u32, message_bytes: usize) -> Option<Self> {
+        let fits = |at: usize| {
+            let code = bits >> (4 * at) & 15;
+            let is_alone = code & WIDE == 0 || at.is_multiple_of(2) && bits >> (4 * at + 4) & 15 == 0;
+            code == 0 || code & MERGE != 0 && is_alone && 4 * at + if code & WIDE == 0 { 4 } else { 8 } <= message_bytes
+        };
+        (bits != 0 && message_bytes <= PAYLOAD_BYTES_MAX && (0..WORDS).all(fits)).then_some(Self(bits))
+    }
+
     /// Whether messages merge at all.
     #[must_use]
     #[inline]

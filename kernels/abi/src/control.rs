@@ -314,7 +314,7 @@ pub enum Control {
     BindTable {
         /// The set.
         set: SetId,
-        /// The position among the tables of the set's type; below [`TABLE_SLOTS`].
+        /// The position among the tables of the set's type; below [`TABLE_SLOTS`]. [`TYPE_SLOT`] binds a package as the set's type.
         slot: u16,
         /// The ticket.
         table: u64,
@@ -469,6 +469,9 @@ pub const GPU_SETS_MAX: u32 = 48;
 pub const GPU_KNOWN_SETS_MAX: u32 = 512;
 /// Shared tables that one type can read.
 pub const TABLE_SLOTS: u16 = 16;
+/// The slot of an uploaded type, which devices load and bind like a table. A set with resident shards takes only a version that is
+/// like its present one.
+pub const TYPE_SLOT: u16 = TABLE_SLOTS;
 
 /// Shards that can move by peer copy at once on a node.
 #[doc(hidden)]
@@ -705,7 +708,7 @@ impl Control {
             ControlOp::LoadTable => Control::LoadTable { table: table_of(word)? },
             ControlOp::BindTable => Control::BindTable {
                 set: set_of(word)?,
-                slot: (first < TABLE_SLOTS).then_some(first)?,
+                slot: (first <= TYPE_SLOT).then_some(first)?,
                 table: table_of(word)?,
             },
             ControlOp::DropTable => Control::DropTable { table: table_of(word)? },
@@ -844,7 +847,7 @@ mod tests {
         damaged(6, |word| word.small[1] = WORKERS_MAX);
         damaged(8, |word| word.small[1] = GROUP_WORKERS_MAX);
         damaged(25, |word| word.words[0] = 0);
-        damaged(26, |word| word.small[0] = TABLE_SLOTS);
+        damaged(26, |word| word.small[0] = TYPE_SLOT + 1);
     }
 
     #[test]

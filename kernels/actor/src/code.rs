@@ -116,6 +116,16 @@ impl TypeDescriptor {
         externals.topics
     }
 
+    /// [`Self::topics`], and those that only free functions publish to.
+    pub(crate) fn all_topics(&self) -> Vec<(&'static str, u16)> {
+        let source = self.source();
+        let mut topics = source.handlers.externals.topics;
+        for topic in source.functions.into_iter().flat_map(|text| text.externals.topics) {
+            topics.extend((!topics.contains(&topic)).then_some(topic));
+        }
+        topics
+    }
+
     /// The source files of the code, in the order in which fault sites number them.
     #[must_use]
     pub fn source_files(&self) -> Vec<&'static str> {

@@ -5,16 +5,17 @@
 
 use std::cell::Cell;
 
-use ringfleet_abi::limits::{BULK_SENT_BYTES_MAX, MAX_SENDS_DEFAULT, TIMER_DELAY_MS_MAX};
+use ringfleet_abi::limits::{BULK_SENT_BYTES_MAX, MAX_SENDS_DEFAULT, PAYLOAD_BYTES_MAX, TIMER_DELAY_MS_MAX};
 use ringfleet_abi::{ActorId, ActorKey, Draws, Envelope, Flags, Hlc, SetId, model};
 
 use crate::actor::{Accepts, ActorRef};
 use crate::address::{ReplyTo, SetRef, Topic};
 use crate::fault::Fault;
+use crate::loaded::Outgoing;
 use crate::message::{AnyMessage, envelope, header, is_bulk};
 use crate::plain::Plain;
 use crate::sends::{SendBuffer, Target};
-use crate::table::{AnyTable, Model, MultiModel, Rows, Table, TableData};
+use crate::table::{AnyTable, Model, MultiModel, Rows, Table, TableData, TableDescriptor};
 
 /// The context of one handler invocation. Inside a handler, write its calls without `?`: the macro propagates their faults.
 #[derive(Debug)]
@@ -300,7 +301,14 @@ impl<'a> Ctx<'a> {
     /// Counts the model's steps.
     #[inline]
     fn model_words(&self, model: impl AnyTable, outputs: usize) -> Result<&[u32], Fault> {
-        let words = TableData::find(self.tables, model).map_or(&[][..], |data| bytemuck::cast_slice(data.bytes()));
+        self.words_of(TableData::find(self.tables, model), outputs)
+    }
+
+    /// For loaded code: the words of a model that is about to give so many scores.
+    #[doc(hidden)]
+    #[inline]
+    pub fn words_of(&self, model: Option<&'a TableData>, outputs: usize) -> Result<&'a [u32], Fault> {
+        let words = model.map_or(&[][..], |data| bytemuck::cast_slice(data.bytes()));
         let steps = model::steps(words).filter(|_| model::outputs(words) <= outputs).ok_or(Fault::OutOfBounds)?;
         self.model_steps.set(self.model_steps.get().saturating_add(steps));
         if self.model_steps.get() > model::STEPS_MAX { Err(Fault::OutOfFuel) } else { Ok(words) }
@@ -336,11 +344,86 @@ impl<'a> Ctx<'a> {
             let header = Envelope { hlc, ..header::<M>(self.me, to, flags) };
             message.with_payload(|payload| self.sends.push_split(target, header, payload))
         };
-        // Only plain tells between actors merge: no answer to a client, publish, broadcast, timer or traced message.
-        let is_tell = flags == Flags::NONE && to.set != SetId::CLIENT && !matches!(target, Target::Timer { .. });
-        if M::COMBINER.is_some() && M::SLOTS == 1 && is_tell && pushed {
+        if M::COMBINER.is_some() && M::SLOTS == 1 && may_merge(target, to, flags) && pushed {
             self.sends.allow_merge(M::COMBINER);
         }
         if pushed { Ok(()) } else { Err(Fault::TooManySends) }
+    }
+}
+
+/// Only plain tells between actors merge: no answer to a client, publish, broadcast, timer or traced message.
+#[inline(always)]
+fn may_merge(target: Target, to: ActorId, flags: Flags) -> bool {
+    flags == Flags::NONE && to.set != SetId::CLIENT && !matches!(target, Target::Timer { .. })
+}
+
+/// For [loaded](crate::loaded) code.
+impl<'a> Ctx<'a> {
+    /// The version of a table that this invocation sees.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn table_data(&self, table: &TableDescriptor) -> Option<&'a TableData> {
+        self.tables.iter().find(|data| data.is_of(table))
+    }
+
+    #[inline]
+    pub(crate) fn me(&self) -> ActorId {
+        self.me
+    }
+
+    #[inline]
+    pub(crate) fn incoming(&self) -> &'a Envelope {
+        self.incoming
+    }
+
+    #[inline]
+    pub(crate) fn own_tag(&self) -> u32 {
+        self.draws.get().tag
+    }
+
+    pub(crate) fn with_draws<T>(&self, call: impl FnOnce(&mut Draws) -> T) -> T {
+        let mut draws = self.draws.get();
+        let result = call(&mut draws);
+        self.draws.set(draws);
+        result
+    }
+
+    /// As [`Ctx::send`].
+    #[inline]
+    pub(crate) fn send_bytes(
+        &mut self,
+        target: Target,
+        to: ActorId,
+        Outgoing { kind, combiner, payload }: Outgoing<'_>,
+        flags: Flags,
+    ) -> Result<(), Fault> {
+        let k = self.sends.len() + 1;
+        if k > self.max_sends {
+            return Err(Fault::TooManySends);
+        }
+        let flags = if self.incoming.flags().has(Flags::TRACE) { flags.with(Flags::TRACE) } else { flags };
+        let mut slot = Envelope {
+            to_key: to.key,
+            from_key: self.me.key,
+            hlc: self.hlc.plus(k as u64).0,
+            to_set: to.set.0,
+            from_set: self.me.set.0,
+            kind,
+            ..Envelope::default()
+        };
+        slot.set_flags(flags);
+        if payload.len() > PAYLOAD_BYTES_MAX {
+            return self.sends.push_split(target, slot, payload).then_some(()).ok_or(Fault::TooManySends);
+        }
+        slot.bits |= payload.len() as u16;
+        slot.payload[..payload.len()].copy_from_slice(payload);
+        if !self.sends.push(target, slot) {
+            return Err(Fault::TooManySends);
+        }
+        if combiner.is_some() && may_merge(target, to, flags) {
+            self.sends.allow_merge(combiner);
+        }
+        Ok(())
     }
 }

@@ -52,6 +52,7 @@
 //! | [`reduction`] | reductions and barriers over a set |
 //! | [`table`] | shared tables and models |
 //! | [`descriptor`] | runtime descriptions of types |
+//! | [`package`] | types as files, for a running cluster |
 //! | [`floats`] | `F16`, `BF16`, and the FP8, FP6 and FP4 formats |
 //! | [`code`] | the handlers as data: `ringfleet-ir`'s program of a type |
 //! | [`function`](mod@function) | free functions with `#[device_fn]` that handlers call |
@@ -75,9 +76,13 @@ pub mod descriptor;
 pub mod fault;
 pub mod floats;
 pub mod function;
+#[doc(hidden)]
+#[allow(missing_docs, reason = "internal")]
+pub mod loaded;
 pub mod math;
 pub mod message;
 pub mod ops;
+pub mod package;
 mod parallel;
 pub mod plain;
 pub mod random;

@@ -277,7 +277,7 @@ impl FieldType {
         if align > 2 { align } else { 2 }
     }
 
-    const fn align(&self) -> usize {
+    pub(crate) const fn align(&self) -> usize {
         match self {
             FieldType::Array(element, _) | FieldType::Vector(element, _) => element.align(),
             FieldType::String(_) => 1,

@@ -74,6 +74,14 @@ pub struct Key {
 }
 
 impl Key {
+    const fn of_rows(name: &str, row: FieldType) -> Self {
+        Self::new(name, row.bytes(), layout_hash(&[FieldDescriptor { name: "row", offset: 0, ty: row }]))
+    }
+
+    const fn of_model(name: &str, features: usize) -> Self {
+        Self::new(name, 4, fnv(model::MAGIC as u64, &(features as u64).to_le_bytes()))
+    }
+
     const fn new(name: &str, row_bytes: usize, layout_hash: u64) -> Self {
         let (bytes, mut at) = (name.as_bytes(), 0);
         while at < bytes.len() && matches!(bytes[at], b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_') {
@@ -97,8 +105,7 @@ impl<T: Plain> Table<T> {
     pub const fn new(name: &'static str) -> Self {
         assert!(size_of::<T>() >= 1 && size_of::<T>() <= ROW_BYTES_MAX, "a row of a table has 1 to 32,768 bytes");
         assert!(align_of::<T>() <= 16, "a row of a table is aligned to at most 16 bytes");
-        let layout_hash = layout_hash(&[FieldDescriptor { name: "row", offset: 0, ty: T::TYPE }]);
-        Self { name, key: Key::new(name, size_of::<T>(), layout_hash), row: PhantomData }
+        Self { name, key: Key::of_rows(name, T::TYPE), row: PhantomData }
     }
 }
 
@@ -110,11 +117,7 @@ impl<const N: usize> Model<N> {
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         assert!(N >= 1 && N <= model::FEATURES_MAX, "a model has 1 to 1,024 features");
-        Self {
-            name,
-            key: Key::new(name, 4, fnv(model::MAGIC as u64, &(N as u64).to_le_bytes())),
-            features: Features::NONE,
-        }
+        Self { name, key: Key::of_model(name, N), features: Features::NONE }
     }
 }
 
@@ -159,16 +162,11 @@ impl<T: Plain> AnyTable for Table<T> {
     type Row = T;
 
     fn descriptor(self) -> TableDescriptor {
-        let check = |bytes: &[u8]| {
+        let check = |_: &TableDescriptor, bytes: &[u8]| {
             if !T::CHECKED && !T::PADDED {
                 return Ok(());
             }
-            match bytes.chunks_exact(size_of::<T>()).position(|row| T::from_bytes(row).is_none()) {
-                Some(row) => {
-                    Err(format!("row {row} has an invalid `bool`, enum, length or text, or padding that is not zero"))
-                }
-                None => Ok(()),
-            }
+            check_rows(bytes, size_of::<T>(), |row| T::from_bytes(row).is_some())
         };
         TableDescriptor {
             name: self.name,
@@ -191,19 +189,7 @@ impl<const N: usize> AnyTable for Model<N> {
     type Row = [f32; N];
 
     fn descriptor(self) -> TableDescriptor {
-        let check = |bytes: &[u8]| {
-            let words = bytemuck::try_cast_slice(bytes).unwrap_or_default();
-            model::check(words, N).map_err(|problem| format!("it is not a model of {N} features: {problem}"))
-        };
-        TableDescriptor {
-            name: self.name,
-            key: self.key,
-            row: FieldType::U32,
-            features: Some(N),
-            declared: self.features,
-            outputs: 1,
-            check,
-        }
+        TableDescriptor::of_features(self.name, N, self.features)
     }
 
     #[inline(always)]
@@ -221,10 +207,37 @@ pub struct TableDescriptor {
     features: Option<usize>,
     declared: Features,
     outputs: usize,
-    check: fn(&[u8]) -> Result<(), String>,
+    check: fn(&Self, &[u8]) -> Result<(), String>,
+}
+
+fn check_rows(bytes: &[u8], row_bytes: usize, is_valid: impl Fn(&[u8]) -> bool) -> Result<(), String> {
+    bytes.chunks_exact(row_bytes).position(|row| !is_valid(row)).map_or(Ok(()), |row| {
+        Err(format!("row {row} has an invalid `bool`, enum, length or text, or padding that is not zero"))
+    })
 }
 
 impl TableDescriptor {
+    /// For a table that a checked package declares.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_rows(name: &'static str, row: FieldType) -> Self {
+        let check = |table: &Self, bytes: &[u8]| {
+            let validity = crate::loaded::Validity::of_message(&table.row);
+            check_rows(bytes, table.row.bytes(), |row| validity.holds_for(row))
+        };
+        Self { name, key: Key::of_rows(name, row), row, features: None, declared: Features::NONE, outputs: 1, check }
+    }
+
+    fn of_features(name: &'static str, features: usize, declared: Features) -> Self {
+        let check = |table: &Self, bytes: &[u8]| {
+            let (words, features) = (bytemuck::try_cast_slice(bytes).unwrap_or_default(), table.features.unwrap_or(0));
+            model::check(words, features)
+                .map_err(|problem| format!("it is not a model of {features} features: {problem}"))
+        };
+        let key = Key::of_model(name, features);
+        Self { name, key, row: FieldType::U32, features: Some(features), declared, outputs: 1, check }
+    }
+
     /// Its name.
     #[must_use]
     pub fn name(&self) -> &'static str {
@@ -365,7 +378,7 @@ impl TableData {
         let checked = if !bytes.is_empty() && !bytes.as_ptr().addr().is_multiple_of(16) {
             Err("its memory is not aligned to 16 bytes".to_owned())
         } else if bytes.len().is_multiple_of(row_bytes) {
-            (table.check)(bytes).and_then(|()| table.check_declared(bytes))
+            (table.check)(table, bytes).and_then(|()| table.check_declared(bytes))
         } else {
             Err(format!("{} bytes are not a whole number of rows of {row_bytes} bytes", bytes.len()))
         };
@@ -418,6 +431,11 @@ impl TableData {
     pub fn bytes(&self) -> &[u8] {
         // SAFETY: this value keeps the owner at its address, and never borrows it mutably.
         unsafe { self.bytes.as_ref() }
+    }
+
+    #[inline]
+    pub(crate) fn is_of(&self, table: &TableDescriptor) -> bool {
+        self.key == table.key
     }
 
     #[inline(always)]

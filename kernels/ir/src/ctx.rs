@@ -129,7 +129,7 @@ pub struct Call {
     pub(crate) run: Run,
 }
 
-/// Every call. Programs refer to them by position, so new ones go at the end.
+/// Every call. Programs and stored packages refer to them by position, so new ones go at the end.
 pub static CALLS: &[Call] = &[
     Call {
         name: "tell",

@@ -3,6 +3,7 @@
 //! All values lie in one list of bytes: the state, the message, then the locals of the functions that are running. A reference is
 //! the offset of what it refers to.
 
+use std::borrow::Cow;
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use ringfleet_abi::limits::{BULK_SENT_BYTES_MAX, MESSAGE_BYTES_MAX};
@@ -51,9 +52,31 @@ pub struct Effects {
 pub struct Machine<'a> {
     program: &'a Program,
     /// Of each function: the offsets of its locals, and the bytes of all of them.
-    frames: Vec<(Vec<usize>, usize)>,
+    frames: Cow<'a, [(Vec<usize>, usize)]>,
     tables: &'a [Bound<'a>],
     fuel: u32,
+}
+
+/// A program that is verified and laid out once, for many machines.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Prepared {
+    program: Program,
+    frames: Vec<(Vec<usize>, usize)>,
+}
+
+impl Prepared {
+    /// # Errors
+    /// What is wrong with the program.
+    pub fn new(program: Program) -> Result<Self, Error> {
+        let frames = Machine::new(&program, 0)?.frames.into_owned();
+        Ok(Self { program, frames })
+    }
+
+    #[must_use]
+    pub fn machine<'a>(&'a self, tables: &'a [Bound<'a>]) -> Machine<'a> {
+        Machine { program: &self.program, frames: Cow::Borrowed(&self.frames), tables, fuel: crate::FUEL_PER_MESSAGE }
+    }
 }
 
 /// How a block was left.

@@ -21,6 +21,8 @@
 //! | [`interp`], [`scalar`] | an interpreter: the measure of what a program means |
 //! | `analysis` | what a verified program need not copy or check |
 //! | [`cuda`] | the translation; its operations are in `kernels/device/ops.cuh` |
+//! | [`package`] | a program as a file to upload, its further checks, and the change from one version to the next |
+//! | [`backend`] | what a compiler outside this crate needs |
 //! | [`show`] | a program as text |
 //!
 //! A program means the same wherever it runs. `+ - * / % << >>`, indices, sends and fuel fault as [`fault`] says; evaluation is from
@@ -30,6 +32,8 @@
 //! Deliberately absent: recursion, pointers, allocation, and any operation whose result depends on the machine.
 
 mod analysis;
+#[doc(hidden)]
+pub mod backend;
 pub mod bounded;
 pub mod ctx;
 pub mod cuda;
@@ -39,6 +43,8 @@ pub mod floats;
 pub mod infer;
 pub mod interp;
 pub mod lower;
+#[doc(hidden)]
+pub mod package;
 pub mod parallel;
 pub mod program;
 pub mod raw;

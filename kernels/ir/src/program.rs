@@ -636,6 +636,10 @@ impl Program {
 
     /// The fault site of a line of a function.
     pub(crate) fn site(&self, function: &Function, line: u32) -> u32 {
+        // Code that was inlined from another file has its site as its line.
+        if Failure::split_site(line).is_some_and(|(file, _)| file > 0) {
+            return line;
+        }
         if function.file.is_empty() {
             return Failure::site_of(0, line);
         }

@@ -202,6 +202,11 @@ fn plain(program: &Program, ty: TypeId) -> bool {
     }
 }
 
+/// Whether this is the number of a type that could be a field of a state.
+pub(crate) fn is_laid_out_as_in_c(program: &Program, ty: TypeId) -> bool {
+    (ty as usize) < program.types.len() && plain(program, ty) && c_align(program, ty).is_some()
+}
+
 /// The alignment of plain data whose bytes C lays out as they stand here: every part has bytes (in C++ an empty struct has one) and
 /// begins where the one before it ends, aligned, and nothing is padded. `None`: C would lay it out in another way.
 fn c_align(program: &Program, ty: TypeId) -> Option<usize> {

@@ -22,6 +22,7 @@ use ringfleet_proto::control::connectors::{ConnectorReport, ConnectorVerb};
 use ringfleet_proto::control::credentials::{SecurityAnswer, SecurityVerb};
 use ringfleet_proto::control::document::TENANT_DEFAULT;
 use ringfleet_proto::control::durability::StoreReport;
+use ringfleet_proto::control::packages::{PackageAnswer, PackageVerb};
 use ringfleet_proto::control::tables::{TableAnswer, TableVerb};
 use ringfleet_proto::control::topics::{TopicAnswer, TopicVerb};
 use ringfleet_proto::control::{
@@ -223,6 +224,13 @@ impl Coordinators {
         }
     }
 
+    pub(crate) async fn packages(&self, verb: PackageVerb, limit: Duration) -> Result<PackageAnswer, CallError> {
+        match self.request(AdminRequest { packages: Some(Box::new(verb)), ..plain(AdminVerb::Types) }, limit).await? {
+            AdminReply::Packages(answer) => Ok(answer),
+            _ => Err(CallError::Refused(Refusal::upgrade_required("an uploaded actor type"))),
+        }
+    }
+
     pub(crate) async fn topics(&self, verb: TopicVerb, limit: Duration) -> Result<TopicAnswer, CallError> {
         match self.request(AdminRequest { topics: Some(Box::new(verb)), ..plain(AdminVerb::Types) }, limit).await? {
             AdminReply::Topics(answer) => Ok(answer),
@@ -400,6 +408,7 @@ impl Coordinators {
                 | AdminReply::Tables(_)
                 | AdminReply::Topics(_)
                 | AdminReply::Security(_)
+                | AdminReply::Packages(_)
                 | AdminReply::Connectors(_)),
             ) => {
                 return Try::Final(Ok(reply));

@@ -27,6 +27,7 @@ mod gathered;
 mod key_texts;
 mod link;
 mod operations;
+pub mod packages;
 mod producer;
 mod recent_texts;
 mod recovery;

@@ -181,6 +181,7 @@ impl NodeRequest {
             | NodeRequest::ReportFailed { .. }
             | NodeRequest::ReportProfile { .. }
             | NodeRequest::Tables { .. }
+            | NodeRequest::Packages { .. }
             | NodeRequest::DeclareTables { .. }
             | NodeRequest::ReportRefusals { .. }
             | NodeRequest::ReportUsage { .. } => Verb::ReportPlacement,

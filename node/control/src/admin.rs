@@ -38,6 +38,9 @@ wire! {
         /// With [`AdminVerb::Types`]: this is asked in its place. An older coordinator lists the types.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub tables: Option<Box<TableVerb>>,
+        /// A request about uploaded types, which takes the place of all others.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub packages: Option<Box<super::packages::PackageVerb>>,
         /// The same for durable topics.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub topics: Option<Box<TopicVerb>>,
@@ -65,6 +68,7 @@ impl AdminRequest {
             force: false,
             key_types: false,
             tables: None,
+            packages: None,
             topics: None,
             security: None,
             connectors: None,
@@ -75,6 +79,9 @@ impl AdminRequest {
     /// The verb whose roles may make this request.
     #[must_use]
     pub fn access(&self) -> super::Verb {
+        if let Some(packages) = &self.packages {
+            return packages.verb();
+        }
         match (&self.tables, &self.topics, &self.security) {
             (Some(tables), ..) => tables.verb(),
             (None, Some(topics), _) => topics.verb(),
@@ -513,6 +520,8 @@ wire! {
         KeyTypes(Vec<(u16, KeyType)>),
         /// To [`AdminRequest::tables`].
         Tables(TableAnswer),
+        /// To a request about uploaded types.
+        Packages(super::packages::PackageAnswer),
         /// To [`AdminRequest::topics`].
         Topics(TopicAnswer),
         /// To [`AdminRequest::security`].
@@ -538,6 +547,7 @@ impl From<AdminReply> for Result<AdminAnswer, Failure> {
             AdminReply::Failed(failure) => Err(failure),
             AdminReply::KeyTypes(_)
             | AdminReply::Tables(_)
+            | AdminReply::Packages(_)
             | AdminReply::Topics(_)
             | AdminReply::Security(_)
             | AdminReply::Connectors(_) => {

@@ -89,6 +89,7 @@ fn apply() -> AdminRequest {
         force: false,
         key_types: false,
         tables: None,
+        packages: None,
         topics: None,
         security: None,
         connectors: None,

@@ -142,6 +142,9 @@ wire! {
         /// The versions of the tables that its sets read when the cut began.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub tables: Vec<StoredTable>,
+        /// The uploaded types of its sets.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub packages: Vec<super::packages::StoredPackage>,
         /// The group's durable topics.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub topics: Vec<StoredTopic>,

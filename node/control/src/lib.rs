@@ -92,6 +92,7 @@ mod manifest;
 pub mod migration;
 pub mod node;
 pub mod pace;
+pub mod packages;
 pub mod placement;
 pub mod refusals;
 pub mod report;

@@ -120,6 +120,9 @@ wire! {
             /// The [`NodeAnswer::Provenance`] at hand. If it is out of date, that is the answer, unless `have_topics` is absent.
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             have_provenance: Vec<(u16, u64)>,
+            /// As `have_topics`, for uploaded types.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            have_packages: Option<u64>,
             /// As in its join, which the cluster may have read under older rules.
             #[serde(default, skip_serializing_if = "super::placement::is_default")]
             rules: u16,
@@ -220,6 +223,17 @@ wire! {
             incarnation: u64,
             /// What it holds; may be empty.
             report: TableReport,
+            /// How long to wait for the answer.
+            deadline_ms: u32,
+        },
+        /// Reports on uploaded types, or asks for a package. Only after a [`NodeAnswer::Packages`].
+        Packages {
+            /// Who.
+            incarnation: u64,
+            /// How far it has come; may be empty.
+            reports: Vec<super::packages::PackageReport>,
+            /// The digest of the package that it wants.
+            wanted: Option<String>,
             /// How long to wait for the answer.
             deadline_ms: u32,
         },
@@ -388,6 +402,10 @@ wire! {
         Upkeep(super::upkeep::UpkeepAnswer),
         /// To a watch of rules 4: the node has joined under earlier rules, which drop the features and outputs of its models.
         DeclareTables,
+        /// To a watch: the uploaded types have changed.
+        Packages(super::packages::PackageViews),
+        /// To a report on uploaded types: the package that was wanted, if there is one.
+        Package(Option<super::packages::PackageBytes>),
     }
 }
 

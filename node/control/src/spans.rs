@@ -228,6 +228,22 @@ wire! {
         pub ty: Option<TypeReport>,
         /// The tables that this code reads, by slot.
         pub tables: Vec<String>,
+        /// Of an uploaded type: the last versions that the node has run, oldest first.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub versions: Vec<RunVersion>,
+    }
+}
+
+wire! {
+    /// A version of an uploaded type on one node.
+    #[derive(Copy)]
+    pub struct RunVersion {
+        /// Its number.
+        pub version: u32,
+        /// That of its code.
+        pub code_hash: u64,
+        /// Unix time at which the node told its devices to run it.
+        pub since_ms: u64,
     }
 }
 

@@ -14,6 +14,8 @@ pub struct Supplement {
     pub topics: TopicViews,
     /// The sets that are granted or bounded, as of the view or later.
     pub borders: BorderViews,
+    /// The uploaded types, as of the view or later.
+    pub packages: super::packages::PackageViews,
     /// The sets that keep provenance, each with its retention in milliseconds, as of the view or later.
     pub provenance: Vec<(u16, u64)>,
     /// The sets whose idle actors are removed, each with its time in milliseconds, as of the last renewal.
@@ -31,6 +33,7 @@ impl Supplement {
             have_topics: Some(self.topics.version),
             have_borders: Some(self.borders.version),
             have_provenance: self.provenance.clone(),
+            have_packages: Some(self.packages.version),
             rules: NODE_RULES,
         }
     }
@@ -41,6 +44,7 @@ impl Supplement {
         match answer {
             NodeAnswer::Topics(topics) => Some(Self { topics: topics.clone(), ..self.clone() }),
             NodeAnswer::Borders(borders) => Some(Self { borders: borders.clone(), ..self.clone() }),
+            NodeAnswer::Packages(packages) => Some(Self { packages: packages.clone(), ..self.clone() }),
             NodeAnswer::Provenance(sets) => Some(Self { provenance: sets.clone(), ..self.clone() }),
             NodeAnswer::Granted(RenewGranted { expiring, .. }) if *expiring != self.expiring => {
                 Some(Self { expiring: expiring.clone(), ..self.clone() })

@@ -222,7 +222,7 @@ macro_rules! through_the_port {
             }
 
             fn put_table(&mut self, table: u64, data: SharedTable) {
-                self.port.put_table(table, data.data().clone());
+                self.port.put_table(table, data);
             }
 
             fn actors_by_set(&self) -> BTreeMap<SetId, u64> {
@@ -284,6 +284,13 @@ fn build(
     let of_wide = types.iter().filter(|ty| ty.width != Width::Lane).flat_map(|ty| ty.sent_messages());
     let slots_min =
         slots_for(named.chain(of_wide).map(|kind| kind.bytes).max().unwrap_or(0)).next_power_of_two() as u32;
+    // The longest message of an uploaded type.
+    let message_slots = config
+        .ring_slots
+        .min(config.ingress_slots)
+        .min(config.egress_slots)
+        .max(slots_min)
+        .min(MESSAGE_SLOTS_MAX as u32);
     let mut inbound: Vec<Vec<_>> = (0..workers).map(|_| Vec::new()).collect();
     for from in &mut outbound {
         for to in &mut inbound {
@@ -296,7 +303,7 @@ fn build(
     for (index, (outbound, inbound)) in outbound.into_iter().zip(inbound).enumerate() {
         let (to_ingress, slots) = HeapRing::ends(config.ingress_slots.max(slots_min))?;
         // A batch, and the rest of its last message; or a bulk message.
-        let batch = config.batch + slots_min.min(MESSAGE_SLOTS_MAX as u32) - 1;
+        let batch = config.batch + message_slots - 1;
         let (expanded, ingress) = HeapRing::ends(batch.next_power_of_two().max(slots_min).max(RING_SLOTS_MIN))?;
         let ((to_runs, runs), (bundles, from_bundles)) = (mpsc::channel(), mpsc::channel());
         let (intake, packer) = (Intake::new(slots, runs, expanded), Packer::new(bundles));
@@ -316,7 +323,7 @@ fn build(
         let rings = WorkerRings { inbound, ingress, intake, packer, outbound, egress, control, tables, status };
         made.push(Worker::new(index as u16, config, rings, types.clone(), page.clone(), clock.clone()));
     }
-    let port = Port::new(page, ends, types.len(), config.stall_ns);
+    let port = Port::new(page, ends, types.len(), message_slots as usize, config.stall_ns);
     Ok((port, made))
 }
 

@@ -36,6 +36,7 @@ mod counters;
 mod memory;
 mod outbound;
 mod overflow;
+mod packages;
 mod parker;
 mod port;
 mod sets;
@@ -50,3 +51,4 @@ use ringfleet_device::{config, device, image, pass, sync};
 pub use cpu::{CpuDevice, StartError, SteppedDevice};
 #[doc(hidden)]
 pub use memory::trim_heap;
+pub use packages::{COMPILES_PACKAGES, load_package};

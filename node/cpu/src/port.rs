@@ -23,10 +23,10 @@ use ringfleet_abi::{
     Consumer, Control, Envelope, Epoch, LAYOUT_HASH, Producer, SetId, ShadowStep, ShardId, Status, StatusWord,
     TransferError, WorkerCounters, WorkerIndex,
 };
-use ringfleet_actor::TableData;
 use ringfleet_device::hot_keys::HotKeyWindow;
 use ringfleet_device::profile::{Activity, Profile, Spent};
 use ringfleet_device::spans::SpanQueue;
+use ringfleet_device::tables::SharedTable;
 use ringfleet_runs::{Bundle, Part, Queue, Run};
 
 use crate::device::Full;
@@ -61,7 +61,7 @@ pub(crate) struct WorkerEnds {
     pub(crate) bundles: Bundles,
     pub(crate) control: Producer<HeapRing>,
     /// One for each bind in `control`.
-    pub(crate) tables: Sender<TableData>,
+    pub(crate) tables: Sender<SharedTable>,
     pub(crate) status: Consumer<HeapRing>,
 }
 
@@ -99,6 +99,8 @@ enum Owner {
 struct HostSet {
     map: ShardMap,
     runs: bool,
+    /// Its type, if that is uploaded.
+    code: Option<Arc<ringfleet_actor::loaded::Loaded>>,
     owners: Box<[Owner]>,
 }
 
@@ -133,7 +135,13 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    pub(crate) fn new(page: Arc<DevicePage>, ends: Vec<WorkerEnds>, types: usize, stall_ns: u64) -> Self {
+    pub(crate) fn new(
+        page: Arc<DevicePage>,
+        ends: Vec<WorkerEnds>,
+        types: usize,
+        message_slots: usize,
+        stall_ns: u64,
+    ) -> Self {
         let workers = ends.len();
         let started = Status::Started { workers: workers as u16, layout_hash: LAYOUT_HASH };
         Self {
@@ -141,7 +149,7 @@ impl Port {
             ends,
             sets: Vec::new(),
             types,
-            tables: HostTables::default(),
+            tables: HostTables::new(message_slots),
             shadows: HostShadows::default(),
             events: VecDeque::from([started]),
             spans: SpanQueue::default(),
@@ -265,8 +273,8 @@ impl Port {
         taken
     }
 
-    pub(crate) fn put_table(&mut self, table: u64, data: TableData) {
-        self.tables.data.entry(table).or_insert(data);
+    pub(crate) fn put_table(&mut self, table: u64, data: SharedTable) {
+        self.tables.put(table, data);
     }
 
     pub(crate) fn submit(&mut self, control: Control) -> Result<(), Full> {
@@ -342,7 +350,7 @@ impl Port {
                 }
                 let runs = type_index.is_some_and(|at| (at as usize) < self.types);
                 let owners = vec![Owner::Free { last: Epoch::NONE }; shards as usize].into();
-                self.sets[at].get_or_insert(HostSet { map: ShardMap::new(keys, shards), runs, owners });
+                self.sets[at].get_or_insert(HostSet { map: ShardMap::new(keys, shards), runs, code: None, owners });
                 Ok(())
             }
             Control::RemoveSet { set } => {
@@ -501,15 +509,25 @@ impl Port {
     }
 
     fn bind_table(&mut self, set: SetId, slot: u16, table: u64) -> Result<(), Full> {
-        if !self.set(set.0).is_some_and(|set| set.runs) {
+        let is_type = slot == ringfleet_abi::control::TYPE_SLOT;
+        let Some(known) = self.set(set.0).filter(|set| set.runs || is_type) else {
             self.events.push_back(Status::TableBound { set, slot, table });
             return Ok(());
-        }
-        let Some(data) = self.tables.data.get(&table).cloned() else {
+        };
+        // Workers rely on this: resident actors keep their layout.
+        let is_empty = known.owners.iter().all(|owner| matches!(owner, Owner::Free { .. }));
+        let fits = |data: &&SharedTable| match data.code() {
+            Some(code) => is_type && (is_empty || known.code.as_ref().is_some_and(|old| old.is_like(code))),
+            None => !is_type,
+        };
+        let Some(data) = self.tables.data.get(&table).filter(fits).cloned() else {
             self.tables.fail_bind(set, slot);
             return Ok(());
         };
         self.check_room_for_all()?;
+        if let (Some(code), Some(known)) = (data.code(), &mut self.sets[usize::from(set.0)]) {
+            (known.runs, known.code) = (true, Some(code.clone()));
+        }
         // A worker that was lost takes nothing more.
         self.ends.iter().for_each(|ends| _ = ends.tables.send(data.clone()));
         self.tables.begin_bind(set, slot, table);

@@ -7,7 +7,8 @@ use ringfleet_abi::border::tag_home;
 use ringfleet_abi::{
     Border, DeadReason, Envelope, Epoch, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, ShardIndex,
 };
-use ringfleet_actor::{TableData, TypeDescriptor};
+use ringfleet_actor::loaded::{ActorType, Loaded};
+use ringfleet_actor::{Ctx, Fault, TableData, TypeDescriptor};
 pub(crate) use ringfleet_device::shard_map::ShardMap;
 
 use crate::arena::{SlotArena, SlotLayout};
@@ -54,6 +55,8 @@ pub(crate) struct SetEntry {
     pub(crate) map: ShardMap,
     /// The type that runs here; `None` if this device only routes to the set.
     pub(crate) ty: Option<&'static TypeDescriptor>,
+    /// Its handlers, if it is uploaded.
+    pub(crate) code: Option<Arc<Loaded>>,
     /// The kinds that merge when a hot actor gets them.
     pub(crate) combiners: Box<[(u16, ringfleet_abi::Combiner)]>,
     /// The shared tables that its handlers see.
@@ -86,6 +89,28 @@ pub(crate) struct SetEntry {
     /// Written by this worker alone, read by anyone.
     pub(crate) count: Arc<SetCount>,
     pub(crate) tag: u32,
+}
+
+/// The functions of a set's type: those of its descriptor, unless it is uploaded.
+#[derive(Clone, Copy)]
+pub(crate) struct Handler<'a>(pub(crate) &'a TypeDescriptor, pub(crate) Option<&'a Loaded>);
+
+impl Handler<'_> {
+    #[inline(always)]
+    pub(crate) fn init(self, state: &mut [u8]) {
+        match self.1 {
+            None => (self.0.init)(state),
+            Some(code) => code.init(state),
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn call(self, state: &mut [u8], envelope: &Envelope, ctx: &mut Ctx<'_>) -> Result<(), Fault> {
+        match self.1 {
+            None => (self.0.handle)(state, envelope, ctx),
+            Some(code) => code.handle(state, envelope, ctx),
+        }
+    }
 }
 
 /// The actors of a closed shard, between two pieces of its image. No message, timer or sweep reaches them.
@@ -226,7 +251,8 @@ impl SetTable {
         self.entries[at] = Some(Box::new(SetEntry {
             map: ShardMap::new(new.keys, new.shards),
             ty: new.ty,
-            combiners: new.ty.map(crate::worker::combiners_of).unwrap_or_default(),
+            code: None,
+            combiners: new.ty.map(|ty| crate::worker::combiners_of(&ActorType::Linked(ty))).unwrap_or_default(),
             tables: Vec::new(),
             restart: new.restart.budget(),
             actors_per_shard: new.actors_per_shard,
@@ -246,6 +272,20 @@ impl SetTable {
             count: counts.lock().unwrap_or_else(PoisonError::into_inner).entry(new.set.0).or_default().clone(),
             tag: new.tag,
         }));
+        self.index();
+    }
+
+    /// Gives a set an uploaded type. One with another layout comes only while the set has no shard here.
+    pub(crate) fn set_code(&mut self, set: SetId, code: &Arc<Loaded>) {
+        let Some(entry) = self.get_mut(set.0) else { return };
+        let ty = code.descriptor();
+        if entry.resident == 0 {
+            entry.arena = SlotArena::new(SlotLayout::new(ty.state_bytes));
+        }
+        let fits = entry.resident == 0 || entry.ty.is_some_and(|old| old.state_bytes == ty.state_bytes);
+        assert!(fits, "C8: the port lets no resident actor change its layout");
+        entry.combiners = crate::worker::combiners_of(&ActorType::Loaded(code.clone()));
+        (entry.ty, entry.code) = (Some(ty), Some(code.clone()));
         self.index();
     }
 

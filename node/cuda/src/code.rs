@@ -66,6 +66,8 @@ pub(crate) struct Place<'a> {
 #[derive(Debug)]
 pub(crate) struct Code {
     types: Vec<DeviceType>,
+    /// How many of them are linked. The others are uploaded.
+    linked: u16,
     loaded: Vec<u16>,
     /// The cubin that the device started with.
     of_lane_types: Option<Arc<[u8]>>,
@@ -89,6 +91,7 @@ impl Code {
     pub(crate) fn new(types: &[DeviceType], loaded: usize, cache: PathBuf) -> Self {
         Self {
             types: types.to_vec(),
+            linked: types.len() as u16,
             loaded: (0..loaded as u16).collect(),
             of_lane_types: None,
             broken: BTreeSet::new(),
@@ -110,12 +113,23 @@ impl Code {
     }
 
     fn lane_types(&self) -> Vec<u16> {
-        (0..self.types.len() as u16).filter(|ty| !self.types[usize::from(*ty)].is_wide()).collect()
+        (0..self.linked).filter(|ty| !self.types[usize::from(*ty)].is_wide()).collect()
     }
 
     /// The start kernel, if it has all of these types.
     fn start_kernel_with(&self, types: &[u16]) -> Option<Arc<[u8]>> {
-        self.of_lane_types.clone().filter(|_| types.iter().all(|ty| !self.types[usize::from(*ty)].is_wide()))
+        let is_in_it = |ty: &u16| *ty < self.linked && !self.types[usize::from(*ty)].is_wide();
+        self.of_lane_types.clone().filter(|_| types.iter().all(is_in_it))
+    }
+
+    /// Gives an uploaded type the next number.
+    pub(crate) fn add_type(&mut self, ty: DeviceType) {
+        self.types.push(ty);
+    }
+
+    /// Frees the text of a type that no later build will have.
+    pub(crate) fn forget(&mut self, ty: u16) {
+        self.types[usize::from(ty)].text = String::new();
     }
 
     /// The types that the kernel has, in its order.

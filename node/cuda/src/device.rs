@@ -233,7 +233,8 @@ impl Device for CudaDevice {
     }
 
     fn put_table(&mut self, table: u64, data: SharedTable) {
-        self.engine.put_table(table, data);
+        // The load of a package without device code fails.
+        let _ = self.engine.put_table(table, data);
     }
 
     fn actors_by_set(&self) -> BTreeMap<SetId, u64> {

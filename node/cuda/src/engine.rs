@@ -192,8 +192,22 @@ impl CudaEngine {
     }
 
     /// See [`ringfleet_device::Device::put_table`].
-    pub fn put_table(&mut self, table: u64, data: SharedTable) {
-        self.tables.put_table(table, data);
+    ///
+    /// # Errors
+    /// It is a package whose type has no device code. Its load fails.
+    pub fn put_table(&mut self, table: u64, data: SharedTable) -> Result<(), CudaError> {
+        match data.code() {
+            None => self.tables.put_table(table, data),
+            Some(code) if self.tables.takes_package(table) => {
+                let ty = super::types::uploaded_device_type(code)?;
+                self.tables.put_package(table, code.clone(), [ty.record(false), ty.record(true)]);
+                self.transfers.add_type(&ty);
+                self.shadows.add_type(&ty);
+                self.code.add_type(ty);
+            }
+            Some(_) => {}
+        }
+        Ok(())
     }
 
     /// Whether the next [`CudaEngine::advance`] copies records or part of a shared table.
@@ -254,12 +268,14 @@ impl CudaEngine {
             // A worker cannot stop while it adopts a version, which lasts as long as its held backlog or its copy of a shard needs.
             return Ok(None);
         }
+        self.tables.take_unused().into_iter().for_each(|ty| self.code.forget(ty));
         let made = match self.code.take() {
             None => {
                 if !self.code.is_awaited() {
                     match self.tables.wanted() {
                         // Also those that came while others were made.
-                        Some(ty) => _ = self.want(ty),
+                        Some(ty) if !self.want(ty) => self.tables.give_up(&[ty]),
+                        Some(_) => {}
                         None => self.improve(),
                     }
                 }

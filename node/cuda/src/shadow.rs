@@ -69,6 +69,10 @@ pub(crate) struct Shadows {
 }
 
 impl Shadows {
+    pub(crate) fn add_type(&mut self, ty: &DeviceType) {
+        self.states.push((ty.layout_hash, ty.state_bytes as usize));
+    }
+
     pub(crate) fn new(types: &[DeviceType], images: Images) -> Self {
         Self {
             images,

@@ -21,11 +21,12 @@
 mod borders;
 mod growth;
 mod lending;
+mod packages;
 mod shared;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ringfleet_abi::control::{TARGET_EGRESS, TARGET_HOLD, TARGET_NONE, TYPE_NONE};
+use ringfleet_abi::control::{TARGET_EGRESS, TARGET_HOLD, TARGET_NONE, TYPE_NONE, TYPE_SLOT};
 use ringfleet_abi::limits::GROUP_WORKERS_MAX;
 use ringfleet_abi::{
     Border, Control, Envelope, Epoch, KeySpace, RestartBudget, RestartMode, RouteTarget, SetId, ShardId, Status,
@@ -38,6 +39,7 @@ use ringfleet_kernels::layout::{Growth, SetEntry, SetRules, ShardEntry};
 use self::borders::tag_entry;
 use self::growth::{Resizing, first_places};
 use self::lending::Loans;
+use self::packages::Packages;
 pub(crate) use self::shared::Bound;
 use self::shared::{Placed, SharedTables};
 use super::ranges::Ranges;
@@ -171,6 +173,7 @@ pub(crate) struct Tables {
     loans: Loans,
     resizing: Resizing,
     shared: SharedTables,
+    packages: Packages,
     /// Each worker's shards, counted by set.
     owned: Vec<BTreeMap<SetId, u32>>,
     version: u32,
@@ -204,6 +207,7 @@ impl Tables {
             loans: Loans::default(),
             resizing: Resizing::default(),
             shared: SharedTables::default(),
+            packages: Packages::default(),
             owned: vec![BTreeMap::new(); workers as usize],
             version: 2,
             changed: true,
@@ -250,11 +254,20 @@ impl Tables {
                 Ok(())
             }
             Control::LoadTable { table } => {
-                self.load_table(table);
+                if self.packages.has(table) {
+                    self.load_package(table)
+                } else {
+                    self.load_table(table)
+                }
+                Ok(())
+            }
+            Control::BindTable { set, slot: TYPE_SLOT, table } => {
+                self.bind_package(set, table);
                 Ok(())
             }
             Control::BindTable { set, slot, table } => self.bind_table(set, slot, table),
             Control::DropTable { table } => {
+                self.packages.drop_ticket(table);
                 self.drop_table(table);
                 Ok(())
             }
@@ -339,9 +352,9 @@ impl Tables {
         self.sets.len() < SETS_PER_DEVICE_MAX as usize
     }
 
-    /// The types of the sets that are here, in order.
+    /// The types of the sets that are here, and the uploaded ones that are awaited.
     pub(crate) fn types_in_use(&self) -> BTreeSet<u16> {
-        self.sets.values().filter_map(|set| set.ty).collect()
+        self.sets.values().filter_map(|set| set.ty).chain(self.packages.awaited()).collect()
     }
 
     /// The code that runs from the next launch on: these types, in this order, [all that run](Tables::types_running) among them.
@@ -360,12 +373,13 @@ impl Tables {
             self.change(Some(write));
         }
         self.wanted.retain(|ty| self.loaded[usize::from(*ty)].is_none());
-        self.try_coming();
+        self.advance_packages();
     }
 
     /// There will be no code of these types: nothing here runs their sets.
     pub(crate) fn give_up(&mut self, types: &[u16]) {
         self.wanted.retain(|ty| !types.contains(ty));
+        self.fail_packages(types);
         for set in self.sets.values_mut() {
             set.ty = set.ty.filter(|ty| !types.contains(ty));
         }
@@ -424,6 +438,7 @@ impl Tables {
         flushed: impl Fn(WorkerIndex) -> u32,
     ) -> Option<Status> {
         self.settle_switch(&seen);
+        self.settle_packages(&seen);
         if let Some(event) = self.events.pop_front() {
             return Some(event);
         }

@@ -100,6 +100,10 @@ pub struct Transfers {
 }
 
 impl Transfers {
+    pub(super) fn add_type(&mut self, ty: &DeviceType) {
+        self.states.push((ty.layout_hash, ty.state_bytes as usize));
+    }
+
     pub(super) fn new(types: &[DeviceType]) -> Self {
         let states = types.iter().map(|ty| (ty.layout_hash, ty.state_bytes as usize)).collect();
         Self {

@@ -1,6 +1,10 @@
 //! The device code of actor types, made from the same text as their native functions.
 
-use ringfleet_actor::TypeDescriptor;
+use std::sync::Arc;
+
+use ringfleet_actor::loaded::{ActorType, Loaded};
+use ringfleet_actor::{Combiner, TypeDescriptor};
+use ringfleet_ir::Program;
 use ringfleet_kernels::DeviceType;
 
 use super::error::CudaError;
@@ -28,15 +32,36 @@ pub fn wants_hot_path() -> Result<bool, CudaError> {
 /// # Errors
 /// [`CudaError::NoDeviceCode`] with the file and line of what cannot be translated, or [`CudaError::Setting`].
 pub fn device_type(ty: &TypeDescriptor) -> Result<DeviceType, CudaError> {
-    let made = ty.program().and_then(|program| {
-        let code = ringfleet_ir::cuda::device_code(&program)?;
-        let made = DeviceType { layout_hash: ty.layout_hash, ..code.into() };
-        Ok(made.with_combiners(&ty.combiners(&program)).with_handled_combiners(&ty.handled_combiners()))
+    translate(ty, ty.code.file, ty.program(), |program| [ty.combiners(program), ty.handled_combiners()])
+}
+
+/// The same of an uploaded type.
+///
+/// # Errors
+/// As [`device_type`].
+pub fn uploaded_device_type(code: &Arc<Loaded>) -> Result<DeviceType, CudaError> {
+    let ty = ActorType::Loaded(code.clone());
+    let file = &code.package().program.file;
+    translate(code.descriptor(), file, ty.program(), |program| [ty.combiners(program), ty.handled_combiners()])
+}
+
+/// `combiners` gives those of the kinds that are sent, and of those that are handled.
+fn translate(
+    ty: &TypeDescriptor,
+    file: &str,
+    program: Result<Program, ringfleet_ir::Error>,
+    combiners: impl FnOnce(&Program) -> [Vec<(u16, Combiner)>; 2],
+) -> Result<DeviceType, CudaError> {
+    let made = program.and_then(|program| {
+        let (code, [sent, handled]) = (ringfleet_ir::cuda::device_code(&program)?, combiners(&program));
+        Ok(DeviceType { layout_hash: ty.layout_hash, ..code.into() }
+            .with_combiners(&sent)
+            .with_handled_combiners(&handled))
     });
     let made = if wants_hot_path()? { made } else { made.map(DeviceType::without_hot_path) };
     made.map_err(|error| CudaError::NoDeviceCode {
         name: ty.name,
-        at: format!("{}:{}", ty.code.file, error.line),
+        at: format!("{file}:{}", error.line),
         text: error.text,
     })
 }

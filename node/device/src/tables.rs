@@ -3,6 +3,8 @@
 //! ```text
 //!   TableBuffer::new ── bytes_mut ── finish (seal, validate) ── SharedTable ── Device::put_table ── Control::LoadTable
 //! ```
+//!
+//! The package of an uploaded type takes the same way, and is bound to `TYPE_SLOT`.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -10,7 +12,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-use ringfleet_actor::{TableData, TableDescriptor};
+use ringfleet_actor::loaded::Loaded;
+use ringfleet_actor::{FieldType, TableData, TableDescriptor};
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, fcntl_get_seals, fstat, ftruncate, memfd_create};
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap, munmap};
 
@@ -128,7 +131,7 @@ impl TableBuffer {
         let memory = Sealed::map(file, bytes, MapFlags::POPULATE)?;
         let data = TableData::new(descriptor, version, memory.clone())
             .map_err(|invalid| io::Error::new(io::ErrorKind::InvalidData, invalid))?;
-        Ok(SharedTable { data, name: descriptor.name(), layout_hash: descriptor.layout_hash(), memory })
+        Ok(SharedTable { data, name: descriptor.name(), layout_hash: descriptor.layout_hash(), memory, code: None })
     }
 }
 
@@ -139,9 +142,38 @@ pub struct SharedTable {
     name: &'static str,
     layout_hash: u64,
     memory: Arc<Sealed>,
+    code: Option<Arc<Loaded>>,
 }
 
 impl SharedTable {
+    /// What describes the bytes of a package.
+    #[must_use]
+    pub fn package_descriptor() -> TableDescriptor {
+        TableDescriptor::of_rows("package", FieldType::U8)
+    }
+
+    /// A package, and the type that was loaded from it.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn of_package(bytes: &[u8], code: Arc<Loaded>) -> io::Result<Self> {
+        let mut buffer = TableBuffer::new(bytes.len() as u64)?;
+        buffer.bytes_mut().copy_from_slice(bytes);
+        Ok(buffer.finish(&Self::package_descriptor(), 0)?.with_code(code))
+    }
+
+    /// For a package that another process has handed over.
+    #[must_use]
+    pub fn with_code(self, code: Arc<Loaded>) -> Self {
+        Self { code: Some(code), ..self }
+    }
+
+    /// Its type, if it is a package.
+    #[must_use]
+    pub fn code(&self) -> Option<&Arc<Loaded>> {
+        self.code.as_ref()
+    }
+
     /// The version and its rows.
     #[must_use]
     pub fn data(&self) -> &TableData {
@@ -178,7 +210,7 @@ impl SharedTable {
         let memory = Sealed::map(file, bytes, MapFlags::empty())?;
         // SAFETY: `finish` has validated these bytes for this descriptor after sealing them, and a mapping is aligned to a page.
         let data = unsafe { TableData::validated(descriptor, version, memory.clone()) };
-        Ok(Self { data, name: descriptor.name(), layout_hash: descriptor.layout_hash(), memory })
+        Ok(Self { data, name: descriptor.name(), layout_hash: descriptor.layout_hash(), memory, code: None })
     }
 }
 

@@ -420,7 +420,8 @@ impl ProcessDevice {
                 return Err(Full);
             }
             let ((name, layout_hash), version) = (table.identity(), table.data().version());
-            let packet = Packet::Table(TableFile { ticket, name: name.into(), layout_hash, version });
+            let is_package = table.code().is_some();
+            let packet = Packet::Table(TableFile { ticket, name: name.into(), layout_hash, version, is_package });
             // A process that does not get it has ended, or answers that the load has failed.
             if self.held.tell(&packet, Some(table.file())).is_ok() {
                 self.tables.remove(&ticket);

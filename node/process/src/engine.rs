@@ -44,6 +44,11 @@ pub(crate) trait Engine {
     fn images(&self) -> Images;
     /// See [`Device::put_table`].
     fn put_table(&mut self, table: u64, data: SharedTable);
+
+    /// Checks the package of an uploaded type.
+    fn load_package(&self, bytes: &[u8]) -> Result<std::sync::Arc<ringfleet_actor::loaded::Loaded>, String> {
+        ringfleet_cpu::load_package(bytes)
+    }
     /// Copies all counters into the shared memory.
     fn copy_counters(&mut self);
     /// Begins to open the rings with another device of the group, whose memory of so many bytes this is; to close them without one. Not

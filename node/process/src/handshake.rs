@@ -43,7 +43,7 @@ use super::shape::Shape;
 use ringfleet_device::config::CpuDeviceConfig;
 
 /// The version of this conversation.
-pub const PROTOCOL: u32 = 8;
+pub const PROTOCOL: u32 = 9;
 /// The longest packet, in bytes: room for the types of a large build.
 const PACKET_BYTES_MAX: usize = 128 << 10;
 
@@ -205,6 +205,8 @@ pub(crate) struct TableFile {
     pub(crate) name: String,
     pub(crate) layout_hash: u64,
     pub(crate) version: u32,
+    /// Whether it is the package of an actor type.
+    pub(crate) is_package: bool,
 }
 
 /// A packet.
@@ -475,7 +477,13 @@ pub(crate) mod tests {
             Packet::Id("00ff".into()),
             Packet::AwaitsId,
             Packet::Loaded,
-            Packet::Table(TableFile { ticket: 7, name: "a.b".into(), layout_hash: 1 << 60, version: 2 }),
+            Packet::Table(TableFile {
+                ticket: 7,
+                name: "a.b".into(),
+                layout_hash: 1 << 60,
+                version: 2,
+                is_package: true,
+            }),
             Packet::Kernel(StartKernel {
                 source: ringfleet_cuda::start::Source::Prebuilt,
                 took_ms: 70,

@@ -438,12 +438,23 @@ impl<E: Engine> Service<'_, E> {
     }
 
     #[allow(unsafe_code)]
-    fn adopt_table(&self, table: &TableFile, file: Option<OwnedFd>) -> io::Result<SharedTable> {
+    fn adopt_table(&mut self, table: &TableFile, file: Option<OwnedFd>) -> io::Result<SharedTable> {
         let file = file.ok_or_else(|| io::Error::other("this process has too many open files"))?;
-        let descriptor = self.tables.iter().find(|it| it.name() == table.name && it.layout_hash() == table.layout_hash);
+        let package = SharedTable::package_descriptor();
+        let known = if table.is_package { std::slice::from_ref(&package) } else { &self.tables };
+        let descriptor = known.iter().find(|it| it.name() == table.name && it.layout_hash() == table.layout_hash);
         let descriptor = descriptor.ok_or_else(|| io::Error::other("no actor type reads it"))?;
         // SAFETY: the agent sends the file of a `SharedTable`, with its identity (`ProcessDevice::load_table`).
-        unsafe { SharedTable::adopt(file, descriptor, table.version) }
+        let data = unsafe { SharedTable::adopt(file, descriptor, table.version) }?;
+        if !table.is_package {
+            return Ok(data);
+        }
+        let code = self.engine.load_package(data.data().bytes()).map_err(io::Error::other)?;
+        for read in ringfleet_actor::loaded::ActorType::Loaded(code.clone()).tables() {
+            self.tables.retain(|it| (it.name(), it.layout_hash()) != (read.name(), read.layout_hash()));
+            self.tables.push(read);
+        }
+        Ok(data.with_code(code))
     }
 
     /// One round; says whether anything moved.

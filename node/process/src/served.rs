@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ringfleet_abi::{Control, Status, WorkerCounters, WorkerIndex};
 use ringfleet_actor::TypeDescriptor;
+use ringfleet_actor::loaded::{Loaded, interpret};
 use ringfleet_env::Clock;
 use ringfleet_kernels::geometry::COUNTERS_STRIDE;
 use ringfleet_kernels::{DeviceType, Geometry};
@@ -211,7 +212,14 @@ impl Engine for GpuEngine {
     }
 
     fn put_table(&mut self, table: u64, data: SharedTable) {
-        self.engine.put_table(table, data);
+        if let Err(error) = self.engine.put_table(table, data) {
+            self.said = Some(error.to_string());
+        }
+    }
+
+    /// A GPU needs no code for the host.
+    fn load_package(&self, bytes: &[u8]) -> Result<Arc<Loaded>, String> {
+        Loaded::new(bytes, interpret)
     }
 
     fn copy_counters(&mut self) {

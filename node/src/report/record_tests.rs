@@ -3,6 +3,7 @@
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_actor::AnyBehaviour;
 use ringfleet_actor::floats::{BF16, F8E4M3, F8E5M2, F16};
+use ringfleet_actor::loaded::ActorType;
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::testing::{StateSlot, TestRuntime};
 use ringfleet_proto::control::TypeReport;
@@ -82,8 +83,8 @@ fn a_report_has_the_full_types_the_topics_and_the_source_file() {
     );
     let published = report.published("test.bids", Bid::KIND).expect("a topic");
     assert_eq!(report.message_fields(published)[0].shape.to_string(), "bool");
-    let [part, other] =
-        ["test.bids", "other"].map(|it| super::published_part(Lot::TYPE_DESCRIPTOR, fnv1a32(it.as_bytes())));
+    let [part, other] = ["test.bids", "other"]
+        .map(|it| super::published_part(&ActorType::Linked(Lot::TYPE_DESCRIPTOR), fnv1a32(it.as_bytes())));
     let stored = part.published("test.bids", Bid::KIND).expect("the topic");
     assert_eq!((part.message_fields(stored), other), (report.message_fields(published), TypeReport::default()));
     assert_eq!(Vec::from_iter(part.shapes.keys()), ["Bid::firm"]);

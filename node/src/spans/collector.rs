@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytemuck::bytes_of;
 use ringfleet_abi::span::{SPAN_DEAD, SPAN_GPU, SPAN_KEPT, SPAN_WATCHED, SpanHead, SpanPiece, SpanRecord};
 use ringfleet_abi::{DeviceIndex, Hlc, SetId, Status, WorkerIndex};
-use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Instant, TaskHandle};
 use ringfleet_gpu::spans::Probes;
 use ringfleet_proto::control::identity::Lineage;
@@ -20,6 +19,7 @@ use super::SpanCalls;
 use super::backlog::Keeping;
 use super::describe::Describer;
 use super::writer::Keeper;
+use crate::packages::Catalog;
 use crate::pump::Pump;
 use crate::shared::Shared;
 use crate::tables::Uploads;
@@ -75,13 +75,7 @@ impl Collector {
     }
 
     /// Lets it store provenance. Returns what serves clients while this incarnation lasts.
-    pub(crate) fn serve(
-        &mut self,
-        cluster: &str,
-        types: TypeRegistry,
-        uploads: Uploads,
-        agent: Arc<Notify>,
-    ) -> SpanCalls {
+    pub(crate) fn serve(&mut self, cluster: &str, types: Catalog, uploads: Uploads, agent: Arc<Notify>) -> SpanCalls {
         let (shared, describer) = (self.shared.clone(), Describer::new(&self.shared.snapshot().node, types));
         let keeper = self.keeper.insert(Keeper { shared, agent, cluster: cluster.into(), describer, uploads });
         SpanCalls::new(keeper.clone(), self.supplement.clone())

@@ -4,22 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ringfleet_abi::span::{SEND_BROADCAST, SEND_REPLY, SEND_TELL, SpanRecord};
-use ringfleet_actor::TypeRegistry;
 use ringfleet_proto::control::spans::{SpanBatch, SpanSet};
 use ringfleet_proto::control::{NodeView, TypeReport};
 
-use crate::report::type_report;
+use crate::packages::Catalog;
+use crate::report::report_of;
 
 #[derive(Clone)]
 pub(super) struct Describer {
     node: Arc<str>,
-    types: TypeRegistry,
+    types: Catalog,
     /// Those that were needed so far.
     reports: Arc<Mutex<BTreeMap<&'static str, TypeReport>>>,
 }
 
 impl Describer {
-    pub(super) fn new(node: &str, types: TypeRegistry) -> Self {
+    pub(super) fn new(node: &str, types: Catalog) -> Self {
         Self { node: node.into(), types, reports: Arc::default() }
     }
 
@@ -46,11 +46,14 @@ impl Describer {
         for set in
             view.sets.iter().filter(|it| kinds.contains_key(&it.set) || ids.contains(&it.set) || tags.contains(&it.tag))
         {
+            let versions = self.types.current(&set.actor_type).map(|it| it.versions).unwrap_or_default();
             let mut described =
-                SpanSet { set: set.set, tag: set.tag, name: set.name.clone(), ty: None, tables: Vec::new() };
+                SpanSet { set: set.set, tag: set.tag, name: set.name.clone(), ty: None, tables: Vec::new(), versions };
             if let Some((kinds, ty)) = kinds.get(&set.set).zip(self.types.by_name(&set.actor_type)) {
                 let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-                let mut report = reports.entry(ty.name).or_insert_with(|| type_report(ty)).clone();
+                let name = ty.descriptor().name;
+                reports.retain(|known, report| *known != name || report.code_hash == ty.code_hash());
+                let mut report = reports.entry(name).or_insert_with(|| report_of(&ty)).clone();
                 report.handles.retain(|message| kinds.contains(&message.kind));
                 report.replies.retain(|message| kinds.contains(&message.kind));
                 report.layout.clear();

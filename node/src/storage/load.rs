@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ringfleet_abi::{SetId, ShardId};
+use ringfleet_actor::loaded::ActorType;
 use ringfleet_gpu::image::Image;
-use ringfleet_proto::control::durability::{CheckpointRef, GroupEvent, RecoveryPlan, Sources, StreamRef};
+use ringfleet_proto::control::durability::{
+    CheckpointManifest, CheckpointRef, GroupEvent, RecoveryPlan, Sources, StreamRef,
+};
 use ringfleet_proto::durable::{ShardCut, StoredShard};
 use ringfleet_proto::node::ShardImage;
 use ringfleet_store::{PartReader, Store, StoreError};
@@ -15,6 +18,7 @@ use ringfleet_store::{PartReader, Store, StoreError};
 use super::Outcome;
 use super::context::{Attempts, Context, Source};
 use crate::agent::convert_image;
+use crate::packages::{convert, plan_from_stored};
 
 /// Shards or segments that are read at once.
 const READS_MAX: usize = 16;
@@ -115,7 +119,7 @@ impl Load {
             let mut cuts = stream::iter(here).map(|shard| reader.shard(shard)).buffered(READS_MAX);
             while let Some(ShardCut { shard, image, filters, key_texts, producers, .. }) = cuts.try_next().await? {
                 let Some(stored) = shards.get_mut(&shard) else { continue };
-                let image = self.in_own_layout(stored.shard.set, Image::from_shared(image), &reader)?;
+                let image = self.in_own_layout(stored.shard.set, Image::from_shared(image), (&manifest, &reader))?;
                 let (actors, timers) = image.counts();
                 // An earlier release has recorded only when the cut began, and what ran last during it.
                 let estimate = || manifest.time_ms.max(image.newest_stamp().wall_ms());
@@ -134,13 +138,24 @@ impl Load {
         }
     }
 
-    fn in_own_layout(&self, set: SetId, image: Image, reader: &PartReader) -> Result<Image, StoreError> {
-        let name = self.type_names.get(&set.0).map_or("", String::as_str);
-        let ty = self.context.common.types.iter().find(|ty| ty.name == name);
-        let Some(ty) = ty.filter(|ty| Some(ty.layout_hash) != image.layout_hash()) else { return Ok(image) };
+    fn in_own_layout(
+        &self,
+        set: SetId,
+        image: Image,
+        (manifest, reader): (&CheckpointManifest, &PartReader),
+    ) -> Result<Image, StoreError> {
+        let (types, name) = (&self.context.common.types, self.type_names.get(&set.0).map_or("", String::as_str));
+        let differs = |ty: &ActorType| Some(ty.descriptor().layout_hash) != image.layout_hash();
+        let Some(ty) = types.by_name(name).filter(differs) else { return Ok(image) };
         let source = reader.types().iter().find(|it| it.name == name && Some(it.layout_hash) == image.layout_hash());
-        let converted = source.ok_or_else(|| "its layout is not recorded".to_owned());
-        converted.and_then(|source| convert_image(&image, source, ty)).map_err(|reason| {
+        let converted = match (manifest.packages.iter().find(|it| it.name == name).zip(types.current(name)), source) {
+            (Some((stored, current)), _) => {
+                plan_from_stored(stored, &current).and_then(|plan| convert(&image, &plan, &current.code))
+            }
+            (None, Some(source)) => convert_image(&image, source, &ty),
+            (None, None) => Err("its layout is not recorded".to_owned()),
+        };
+        converted.map_err(|reason| {
             StoreError::Unusable(format!("the checkpoint's state of {name} does not fit this build: {reason}"))
         })
     }

@@ -21,7 +21,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ringfleet_abi::{DeviceIndex, Status};
-use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_gpu::image::Images;
 use ringfleet_proto::NodeProto;
@@ -37,6 +36,7 @@ pub(crate) use self::tables::Loaded as LoadedTables;
 use self::upload::Uploader;
 use crate::config::StoreOptions;
 use crate::membership::Request;
+use crate::packages::Catalog;
 use crate::shared::Shared;
 
 const OPEN_RETRY: Duration = Duration::from_millis(500);
@@ -120,7 +120,7 @@ struct Common {
     store: Store,
     /// Every store that this incarnation has opened, by identity.
     stores: watch::Sender<BTreeMap<String, Store>>,
-    types: TypeRegistry,
+    types: Catalog,
     requests: mpsc::Sender<Request>,
     shared: Arc<Shared>,
     /// Each task has at most a few outcomes waiting.
@@ -253,7 +253,7 @@ pub(crate) struct Storage {
 
 impl Storage {
     pub(crate) fn new(
-        (env, store, types): (Env, Store, TypeRegistry),
+        (env, store, types): (Env, Store, Catalog),
         (incarnation, requests): (u64, mpsc::Sender<Request>),
         shared: Arc<Shared>,
         agent: Arc<Notify>,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use ringfleet_actor::TypeRegistry;
 use ringfleet_proto::control::durability::{CheckpointManifest, GroupEvent};
 use ringfleet_proto::control::topics::{Entry, Folder, Publisher, Segment};
 use ringfleet_proto::dictionary::texts;
@@ -15,6 +14,22 @@ use tokio::sync::watch;
 
 use super::Outcome;
 use super::context::{Attempts, Context, Source};
+use crate::packages::Catalog;
+
+/// What describes a type's messages in a topic, with those that only its previous version has published.
+fn schema(types: &Catalog, name: &str, tag: u32) -> Option<ringfleet_proto::control::TypeReport> {
+    let mut schema = crate::report::published_part(&types.by_name(name)?, tag);
+    if let Some(code) = types.current(name).and_then(|current| current.previous) {
+        let mut old = crate::report::published_part(&ringfleet_actor::loaded::ActorType::Loaded(code), tag);
+        old.topics.retain(|topic| !schema.topics.contains(topic));
+        old.replies.retain(|message| schema.replies.iter().all(|new| new.kind != message.kind));
+        schema.topics.append(&mut old.topics);
+        schema.replies.append(&mut old.replies);
+        schema.enums.append(&mut old.enums);
+        schema.shapes.append(&mut old.shapes);
+    }
+    Some(schema)
+}
 
 /// Segments that are written at once, and share a report.
 const BATCH_MAX: usize = 16;
@@ -40,15 +55,14 @@ impl Unreported {
         })
     }
 
-    fn encode(&self, types: &TypeRegistry) -> TopicSegment {
+    fn encode(&self, types: &Catalog) -> TopicSegment {
         let publishers = self.sealed.publishers.iter().map(|(set, list)| {
             let names = self.names.get(&set.0);
-            let ty = names.and_then(|(_, actor_type)| types.by_name(actor_type));
             Publisher {
                 set: set.0,
                 name: names.map_or_else(|| set.to_string(), |(name, _)| name.clone()),
                 key_texts: texts(list).map(|text| String::from_utf8_lossy(text).into_owned()).collect(),
-                schema: ty.map(|ty| crate::report::published_part(ty, self.sealed.folder.tag)),
+                schema: names.and_then(|(_, actor_type)| schema(types, actor_type, self.sealed.folder.tag)),
             }
         });
         TopicSegment::new(self.sealed.id, publishers.collect(), &self.sealed.messages)

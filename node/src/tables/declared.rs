@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringfleet_actor::loaded::ActorType;
 use ringfleet_actor::{FieldDescriptor, FieldType, TableDescriptor, TypeRegistry};
 use ringfleet_ir::floats::Format;
 use ringfleet_proto::control::TypedField;
@@ -19,9 +20,11 @@ pub(crate) fn declarations(types: &TypeRegistry) -> Vec<TypeTables> {
 ///
 /// # Errors
 /// The first two declarations that conflict.
-pub(crate) fn check_declarations(types: &TypeRegistry) -> Result<(), String> {
+pub(crate) fn check_declarations(types: impl Iterator<Item = ActorType>) -> Result<(), String> {
     let mut known = BTreeMap::new();
-    for (actor_type, table) in types.iter().flat_map(|ty| ty.tables().into_iter().map(|table| (ty.name, table))) {
+    for (actor_type, table) in
+        types.flat_map(|ty| ty.tables().into_iter().map(move |table| (ty.descriptor().name, table)))
+    {
         let (first_type, first) = *known.entry(table.tag()).or_insert((actor_type, table));
         if first.name() != table.name() {
             return Err(format!("the tables `{}` and `{}` have the same hash; rename one", first.name(), table.name()));
@@ -43,7 +46,7 @@ pub(crate) fn check_declarations(types: &TypeRegistry) -> Result<(), String> {
     Ok(())
 }
 
-fn schema(table: &TableDescriptor) -> TableSchema {
+pub(crate) fn schema(table: &TableDescriptor) -> TableSchema {
     let row = table.row();
     let value = [FieldDescriptor { name: "value", offset: 0, ty: row }];
     let fields = match row {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringfleet_abi::{Control, DeviceIndex, SetId, Status};
-use ringfleet_actor::{TableDescriptor, TypeRegistry};
+use ringfleet_actor::TableDescriptor;
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_gpu::tables::SharedTable;
 use ringfleet_proto::NodeProto;
@@ -20,9 +20,10 @@ use ringfleet_proto::control::{Failure, NodeView};
 use ringfleet_store::Store;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-pub(crate) use self::declared::{check_declarations, declarations};
+pub(crate) use self::declared::{check_declarations, declarations, schema};
 pub(crate) use self::uploads::Uploads;
 use crate::membership::Request;
+use crate::packages::Catalog;
 use crate::pump::Pump;
 use crate::storage::LoadedTables;
 
@@ -75,11 +76,13 @@ impl Held {
 /// The agent's tables.
 pub(crate) struct Tables {
     env: Env,
-    types: TypeRegistry,
+    types: Catalog,
     stores: Option<Stores>,
     /// Lets a move copy a version whose store is lost.
     loaded: LoadedTables,
     agent: Arc<Notify>,
+    /// The coordinator's last word.
+    view: Arc<TableView>,
     /// By ticket.
     held: BTreeMap<u64, Held>,
     /// Those that the coordinator no longer names, until the devices are told.
@@ -97,10 +100,11 @@ impl Tables {
     pub(crate) fn new(env: &Env, requests: mpsc::Sender<Request>, agent: Arc<Notify>) -> Self {
         Self {
             env: env.clone(),
-            types: TypeRegistry::default(),
+            types: Catalog::default(),
             stores: None,
             loaded: LoadedTables::default(),
             agent,
+            view: Arc::default(),
             held: BTreeMap::new(),
             dropped: Vec::new(),
             loads: mpsc::unbounded_channel(),
@@ -111,7 +115,7 @@ impl Tables {
         }
     }
 
-    pub(crate) fn set_sources(&mut self, types: TypeRegistry, stores: Option<Stores>) {
+    pub(crate) fn set_sources(&mut self, types: Catalog, stores: Option<Stores>) {
         (self.types, self.stores) = (types, stores);
     }
 
@@ -121,7 +125,20 @@ impl Tables {
 
     /// Takes in a view of tables that is at least as new as `view`. The protocol must get `view` afterwards, so that devices bind a
     /// version before they get a shard that has seen it elsewhere.
-    pub(crate) fn follow(&mut self, tables: &TableView, view: &NodeView, proto: &mut NodeProto) {
+    pub(crate) fn follow(&mut self, tables: Arc<TableView>, view: &NodeView, proto: &mut NodeProto) {
+        self.view = tables;
+        self.follow_again(view, proto);
+    }
+
+    /// Whether every version that a set is to see is in memory.
+    pub(crate) fn has_loaded(&self, set: SetId) -> bool {
+        let is_read = |held: &&Held| held.table.is_current && held.slots.iter().any(|(reader, _)| *reader == set);
+        self.held.values().filter(is_read).all(|held| held.data.is_some())
+    }
+
+    /// [`Tables::follow`] with the same tables, after a change of the types.
+    pub(crate) fn follow_again(&mut self, view: &NodeView, proto: &mut NodeProto) {
+        let tables = self.view.clone();
         let mut before = std::mem::take(&mut self.held);
         for table in &tables.held {
             let (slots, descriptors): (Vec<_>, Vec<_>) = self.readers(table, view).unzip();

@@ -116,6 +116,7 @@ fn manifest(id: u64, part: PartRef, streams: Vec<StreamRef>) -> CheckpointManife
         parts: vec![part],
         streams,
         tables: vec![],
+        packages: vec![],
         topics: vec![],
     }
 }

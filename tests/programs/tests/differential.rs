@@ -1,4 +1,4 @@
-//! Random handlers do the same natively, as programs in the interpreter, and as device code compiled for the host:
+//! Random handlers do the same natively, as programs in the interpreter, as uploaded machine code, and as device code compiled for the host:
 //! states, sends and faults, bit for bit.
 #![allow(missing_docs)]
 

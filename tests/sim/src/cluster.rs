@@ -133,6 +133,8 @@ pub struct Cluster {
     pub store: Arc<SimStore>,
     /// How far the operator has come with the shared table.
     pub generations: durable::tables::Generations,
+    /// How far the operator has come with the uploaded type.
+    pub switches: durable::packages::Switches,
     /// What is counted.
     pub counts: Counts,
     services: Mutex<BTreeMap<HostId, (u64, Weak<Service>)>>,
@@ -168,6 +170,7 @@ impl Cluster {
         }
         Arc::new(Self {
             generations: Default::default(),
+            switches: Default::default(),
             store: SimStore::new(world.core.clone(), Rng::new(seed ^ 0x0057_043e, Purpose::Disk)),
             world,
             scenario,

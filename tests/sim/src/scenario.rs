@@ -64,6 +64,12 @@ impl Scenario {
         self.name.ends_with("-tables")
     }
 
+    /// Whether a third set has an uploaded type, of which the operator keeps putting new versions.
+    #[must_use]
+    pub fn has_packages(&self) -> bool {
+        self.name.ends_with("-packages")
+    }
+
     /// Whether a third set publishes to a durable topic, which the clients read.
     #[must_use]
     pub fn has_topics(&self) -> bool {
@@ -695,6 +701,29 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "the same for checkpointed sets, whose producers rewind after each rollback",
         migrates: true,
         durability: Durability::Snapshot,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "journal-packages",
+        about: "as journal, while shards migrate and an uploaded type changes its handlers and layout; every message takes effect once",
+        migrates: true,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "devices-packages",
+        about: "the same while devices and links fail; the sums stay exact",
+        processes: 2,
+        migrates: true,
+        faults: DEVICE_LOSSES,
+        ..JOURNAL
+    },
+    Scenario {
+        name: "calm-packages",
+        about: "the same with slow workers only; nothing may be lost, and no ask may fail",
+        seconds: 10,
+        fault_every_ms: 400,
+        migrates: true,
+        faults: &[Kind::DeviceSlow],
         ..JOURNAL
     },
 ];

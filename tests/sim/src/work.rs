@@ -59,6 +59,10 @@ impl Operator {
         if self.cluster.scenario.has_tables() {
             env.spawn("tables", crate::durable::tables::put_generations(self.cluster.clone(), client.clone())).detach();
         }
+        if self.cluster.scenario.has_packages() {
+            env.spawn("types", crate::durable::packages::put_generations(self.cluster.clone(), client.clone()))
+                .detach();
+        }
         if self.cluster.scenario.has_topics() {
             env.spawn("heralds", crate::durable::topics::apply_heralds(self.cluster.clone(), client.clone())).detach();
         }

@@ -24,6 +24,13 @@ fn a_journaled_group_recovers_every_acknowledged_message() {
 }
 
 #[test]
+fn an_uploaded_type_changes_through_moves_and_recoveries() {
+    let report = run(&plan("journal-packages", 2, 8)).expect("no trace is written");
+    assert_recovers(&report);
+    assert!(["types put", "uploaded actors counted"].iter().all(|it| report.ops.contains_key(it)), "{:?}", report.ops);
+}
+
+#[test]
 #[ignore = "full tier: seeds"]
 fn full_seeds_no_replay_contains_an_ask_that_had_no_room() {
     let reports = [4, 5, 6].map(|seed| run(&plan("journal-full", seed, 30)).expect("no trace is written"));

@@ -22,6 +22,7 @@ mod messaging;
 mod migration;
 mod operations;
 mod overload;
+mod packages;
 mod plane;
 mod redeploy;
 mod reductions;

@@ -124,6 +124,7 @@ fn admin_requests() -> Vec<AdminRequest> {
         force: false,
         key_types: false,
         tables: None,
+        packages: None,
         topics: None,
         security: None,
         connectors: None,

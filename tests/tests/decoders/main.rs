@@ -15,6 +15,7 @@ mod device;
 mod files;
 mod key_texts;
 mod node;
+mod packages;
 mod producers;
 #[cfg(feature = "schemas")]
 mod schemas;

@@ -41,7 +41,7 @@ fn replies_with_spans() {
     let send = SendHead { key: 5, detail: 6, kind, shape: SEND_PUBLISH << SEND_HOW_SHIFT | 8 };
     let records = [bytes_of(&head), &[1; 32], bytes_of(&send), &[3; 32]].concat().repeat(2);
     let ty = Some(ringfleet_node::report::type_report(ringfleet_actor::types![Counter][0]));
-    let sets = vec![SpanSet { set: 1, tag: 6, name: "a".into(), ty, tables: vec!["t".into()] }];
+    let sets = vec![SpanSet { set: 1, tag: 6, name: "a".into(), ty, tables: vec!["t".into()], versions: Vec::new() }];
     let seeds = [encode_reply(Ok(&SpanBatch { sets, records, ..SpanBatch::default() }))];
     let spans = |bytes: &[u8]| decode_reply(bytes)?.ok().map(|batch| Vec::from_iter(Span::all(&batch)));
     assert_eq!(spans(&seeds[0]).unwrap()[1].message.name, "Add");

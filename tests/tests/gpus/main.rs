@@ -8,6 +8,7 @@ mod emulated;
 #[path = "../blackbox/durability/full_shards.rs"]
 mod full_shards;
 mod moves;
+mod packages;
 mod pipeline;
 mod recovery;
 mod reductions;

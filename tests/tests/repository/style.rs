@@ -4,10 +4,11 @@ use crate::text::{Source, Token, file, files};
 
 /// Where time may pass: everybody else waits for a condition, through the environment.
 const SLEEPERS: &[&str] = &["node/env/"];
-/// Where `unsafe` may be allowed: the rings, the devices, the byte layout of records, macro output, and the C interfaces of Arrow and librdkafka.
+/// Where `unsafe` may be allowed: the rings, the devices, the byte layout of records, generated code, and the C interfaces of Arrow and librdkafka.
 const UNSAFE_ALLOWED: &[&str] = &[
     "kernels/abi/",
     "kernels/actor/src/",
+    "kernels/jit/",
     "kernels/macros/",
     "node/device/",
     "node/cpu/",

@@ -108,12 +108,24 @@ record! {
         is_moving: bool,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         tables: Vec<StoredTable>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        packages: Vec<ringfleet_control::packages::StoredPackage>,
         /// The durable topics as they were when it began.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         topics: Vec<StoredTopic>,
         /// Their segments that were written to the store that the group moves to.
         #[serde(default, skip_serializing_if = "Staged::is_empty")]
         moved: Staged,
+    }
+}
+
+record! {
+    /// What waits while an uploaded type of a group is switched.
+    #[derive(Copy, Default, PartialOrd, Ord)]
+    pub(crate) enum Hold {
+        #[default]
+        Clients,
+        ClientsAndCuts,
     }
 }
 
@@ -175,6 +187,8 @@ record! {
         /// How many checkpoints it retains beyond `keep`, from a deletion until the next periodic checkpoint.
         #[serde(default, skip_serializing_if = "crate::command::is_zero")]
         spared: u16,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        hold: Option<Hold>,
     }
 }
 
@@ -189,6 +203,10 @@ impl Group {
 
     pub(crate) const fn is_recovering(&self) -> bool {
         self.recovered.is_some()
+    }
+
+    pub(crate) const fn is_cutting(&self) -> bool {
+        self.cut.is_some()
     }
 
     /// The last checkpoint that was committed; 0: none.
@@ -213,7 +231,11 @@ impl Group {
     /// store, and without its manifest the journal could not be restored.
     fn open(&self) -> Vec<u16> {
         let is_own = self.base.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.prefix == self.prefix);
-        let serves = is_own && !self.is_recovering() && self.stopping.is_empty() && self.moving_to.is_none();
+        let serves = is_own
+            && !self.is_recovering()
+            && self.stopping.is_empty()
+            && self.moving_to.is_none()
+            && self.hold.is_none();
         self.base.sets.iter().map(|&(_, set)| set).filter(|set| serves && !self.deleting.contains_key(set)).collect()
     }
 
@@ -317,6 +339,7 @@ pub(crate) struct Context<'a> {
     /// A rollback releases shards and raises their epochs, and the end of a cut lets migrations go on.
     pub(crate) placement: &'a mut Placement,
     pub(crate) tables: &'a Tables,
+    pub(crate) packages: &'a crate::packages::Packages,
     /// A checkpoint commits their segments.
     pub(crate) topics: &'a mut Topics,
 }
@@ -334,6 +357,11 @@ impl Groups {
         if let Some(group) = self.by_name.get_mut(name) {
             group.cut_wanted = true;
         }
+    }
+
+    /// Holds these groups, by name, and no others.
+    pub(crate) fn hold(&mut self, holds: &BTreeMap<String, Hold>) {
+        self.by_name.iter_mut().for_each(|(name, group)| group.hold = holds.get(name).copied());
     }
 
     /// The leader asks for the checkpoint that follows the cut `after`.

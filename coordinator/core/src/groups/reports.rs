@@ -43,6 +43,7 @@ impl Group {
             parts: uploads.iter().map(|upload| upload.part).collect(),
             streams,
             tables: cut.tables.clone(),
+            packages: cut.packages.clone(),
             topics: self.topics_of(cut, time_ms),
         })
     }

@@ -132,7 +132,7 @@ impl Group {
                 index
             });
         }
-        let may_cut = self.cut_wanted && owners.pending == 0;
+        let may_cut = self.cut_wanted && owners.pending == 0 && self.hold != Some(super::Hold::ClientsAndCuts);
         if !may_cut || self.cut_ended == index {
             cx.placement.release_migrations(index, &self.sets, cx.changes);
         }
@@ -149,6 +149,7 @@ impl Group {
             is_moving,
             topics: cx.topics.at_cut(name, &store.id, &self.prefix),
             moved: Staged::new(),
+            packages: cx.packages.used_by(&self.sets, cx.placement),
             tables: cx.tables.read_by(&self.sets, cx.placement),
             uploads: owners.shards.keys().map(|&owner| (owner, None)).collect(),
         });

@@ -186,8 +186,10 @@ impl Members {
         match variants.as_slice() {
             [report] => Ok(report),
             [] => {
-                let known: BTreeSet<&str> =
-                    self.alive().flat_map(|member| &member.types).map(|report| report.name.as_str()).collect();
+                let offered = self.alive().flat_map(|member| {
+                    member.types.iter().filter(|report| member.offers(&report.name, &definition.tenant))
+                });
+                let known: BTreeSet<&str> = offered.map(|report| report.name.as_str()).collect();
                 let message = format!("no live node has the actor type `{actor_type}`; known types: {}", list(known));
                 Err(Refusal::new(RefusalCode::UnknownType, message))
             }

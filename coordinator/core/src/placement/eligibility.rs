@@ -21,14 +21,28 @@ pub(crate) enum Obstacle<'a> {
     OtherStore,
     OldJournal,
     NoKeyTexts,
-    NoTable { name: &'a str, failure: Option<&'a str> },
-    OtherLoads { node: &'a str },
+    NoTable {
+        name: &'a str,
+        failure: Option<&'a str>,
+    },
+    OtherLoads {
+        node: &'a str,
+    },
+    /// The node has not loaded the set's uploaded type.
+    NoPackage {
+        failure: Option<&'a str>,
+    },
     TooManySets,
     Quarantined,
-    Held { losses: u32 },
+    Held {
+        losses: u32,
+    },
     Failed(&'a str),
     CannotMigrate,
-    NoMemory { needed: u64, free: u64 },
+    NoMemory {
+        needed: u64,
+        free: u64,
+    },
     WorkersFull,
 }
 
@@ -55,6 +69,7 @@ impl Obstacle<'_> {
             | Self::Held { .. }
             | Self::NoTable { .. }
             | Self::OtherLoads { .. }
+            | Self::NoPackage { .. }
             | Self::Failed(_) => RefusalCode::TargetClosed,
             Self::NotListed
             | Self::Reserved
@@ -98,6 +113,8 @@ impl Obstacle<'_> {
             Self::NoTable { name, failure: Some(reason) } => format!("{node} cannot load table {name}: {reason}"),
             Self::NoTable { name, failure: None } => format!("{node} is loading table {name} (wait)"),
             Self::OtherLoads { node } => format!("{node} is loading the set's tables (wait)"),
+            Self::NoPackage { failure: Some(reason) } => format!("{node} cannot load the set's type: {reason}"),
+            Self::NoPackage { failure: None } => format!("{node} is loading the set's type (wait)"),
             Self::TooManySets => {
                 format!("the GPUs of {node} hold only the {GPU_SETS_MAX} oldest sets (upgrade it and the coordinators)")
             }
@@ -161,6 +178,8 @@ impl<'a> Planning<'a> {
             Obstacle::TooManySets
         } else if member.quarantine_ms.is_some() {
             Obstacle::Quarantined
+        } else if let Some(obstacle) = self.placement.type_obstacle(set, member) {
+            obstacle
         } else if let Some(obstacle) = self.tables.obstacle(set, member, self.placement) {
             obstacle
         } else {

@@ -58,21 +58,26 @@ impl<'a> Device<'a> {
         Residence { node: self.member.node, device: self.report.index, worker, incarnation: self.member.incarnation }
     }
 
-    fn shard_bytes(&self, set: &SetRecord) -> u64 {
+    pub(super) fn shard_bytes(&self, set: &SetRecord) -> u64 {
+        let name = &set.definition.actor_type;
+        let state_bytes = self.member.actor_type(name).map_or(0, |report| report.state_bytes);
+        self.bytes_with(set, state_bytes, self.member.placement.profile.random_types.contains(name))
+    }
+
+    /// The memory of one shard if its type had such a state, and drew random numbers or not.
+    pub(super) fn bytes_with(&self, set: &SetRecord, state_bytes: u32, draws: bool) -> u64 {
         let (spec, profile) = (&set.definition, &self.member.placement.profile);
-        let state_bytes = self.member.actor_type(&spec.actor_type).map_or(0, |report| report.state_bytes);
         let keys = KeySpace::from(spec.keys);
         match self.report.kind {
             DeviceKind::Cpu => keys.keys_per_shard(spec.shards).saturating_mul(state_bytes.into()),
             DeviceKind::Gpu => {
-                let extended =
-                    spec.failures().mode().budget().is_counted() || profile.random_types.contains(&spec.actor_type);
+                let extended = spec.failures().mode().budget().is_counted() || draws;
                 gpu_shard_bytes(keys, spec.shards, state_bytes, extended, profile.actors_per_shard)
             }
         }
     }
 
-    const fn free_bytes(&self) -> u64 {
+    pub(super) const fn free_bytes(&self) -> u64 {
         self.report.memory_bytes.saturating_sub(self.used_bytes)
     }
 
@@ -185,7 +190,7 @@ impl<'a> Inventory<'a> {
     pub(super) fn admit(&mut self, plan: &Move) -> bool {
         let planning = self.planning;
         if !planning.shards.is_at_source(plan)
-            || planning.is_recovering(plan.shard_id().set.0)
+            || planning.standstill(plan.shard_id().set.0).is_some()
             || planning.migrations.of_shard(plan.shard_id()).is_some()
         {
             return false;

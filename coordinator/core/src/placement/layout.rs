@@ -246,7 +246,7 @@ impl Inventory<'_> {
     pub(super) fn plan(&mut self, set: &SetRecord, rebalance: Option<MoveCause>, pack: bool) -> Plan {
         let planning = self.planning;
         let mut plan = Plan::default();
-        if planning.is_recovering(set.set) {
+        if planning.standstill(set.set).is_some() {
             plan.stuck = self.homes_of(set).map(|(_, home)| home).filter(|&home| planning.evicts(set, home)).collect();
             return plan;
         }

@@ -42,6 +42,7 @@ mod shards;
 mod skew;
 mod status;
 mod stored;
+mod uploaded;
 
 pub use balancer::Balancer;
 pub use devices::DeviceState;
@@ -118,6 +119,13 @@ impl<'a> Planning<'a> {
 
     pub(crate) const fn placement(&self) -> &'a Placement {
         self.placement
+    }
+
+    /// Why no shard of the set can move for now.
+    fn standstill(&self, set: u16) -> Option<&'static str> {
+        let set = self.sets.get(set)?;
+        let recovers = self.groups.is_recovering(set).then_some("its group is recovering");
+        recovers.or(set.placement.is_fixed.then_some("its type is being changed"))
     }
 
     fn is_recovering(&self, set: u16) -> bool {
@@ -198,6 +206,12 @@ record! {
         /// Stored with the member, and opaque outside `tables`.
         #[serde(default, skip_serializing_if = "NodeTables::is_empty")]
         pub(crate) tables: NodeTables,
+        /// The uploaded types that it has not loaded, each with the reason if that has failed.
+        #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+        lacking_types: std::collections::BTreeMap<String, Option<String>>,
+        /// The uploaded types that only one tenant may use, each with that tenant.
+        #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+        reserved_types: std::collections::BTreeMap<String, String>,
     }
 }
 
@@ -230,6 +244,8 @@ struct SetPlacement {
     new_capacity: Option<u64>,
     /// Whether a drain, a live rescale or a migration has ever applied to it.
     live: bool,
+    /// Whether its shards stay where they are, for a change of its type.
+    is_fixed: bool,
 }
 
 record! {

@@ -191,6 +191,9 @@ impl Planning<'_> {
         if self.is_recovering(set.set) {
             return Err(Refusal::new(RefusalCode::Recovering, "the set's group is recovering; try again afterwards"));
         }
+        if let Some(why) = self.standstill(set.set) {
+            return bad(format!("the set cannot move while {why}; try again afterwards"));
+        }
         if let Some(migration) = self.migrations.of_shard(shard) {
             let message = format!("the shard is moving already; wait for migration {}", migration.info.id);
             return Err(Refusal::new(RefusalCode::ShardMoving, message));

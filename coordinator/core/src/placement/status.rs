@@ -49,7 +49,7 @@ impl Inventory<'_> {
             Some(old) => {
                 super::eligibility::Obstacle::CannotMigrate.explain(&self.planning.members[old.node], old.device)
             }
-            None if self.planning.is_recovering(set.set) => "its group is recovering (try again afterwards)".to_owned(),
+            None if let Some(why) = self.planning.standstill(set.set) => format!("{why} (try again afterwards)"),
             None => self
                 .why_no_room(set, true, |at| stuck.iter().any(|from| (from.node, from.device) == (at.node, at.device))),
         };

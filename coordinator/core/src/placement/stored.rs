@@ -68,14 +68,17 @@ struct StoredPlacement {
     request: Option<(MoveCause, u64)>,
     new_capacity: Option<u64>,
     live: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_fixed: bool,
 }
 
 impl From<SetRecord> for StoredRecord {
     fn from(record: SetRecord) -> Self {
         let SetRecord { set, definition, tag, code_hash, layout_hash, layout, state, since_index, placement, rollout } =
             record;
-        let ((document, policy), SetPlacement { request, new_capacity, live }) = (definition.into_parts(), placement);
-        let placement = StoredPlacement { policy, request, new_capacity, live };
+        let ((document, policy), SetPlacement { request, new_capacity, live, is_fixed }) =
+            (definition.into_parts(), placement);
+        let placement = StoredPlacement { policy, request, new_capacity, live, is_fixed };
         Self { set, document, tag, code_hash, layout_hash, layout, state, since_index, placement, rollout }
     }
 }
@@ -84,9 +87,9 @@ impl From<StoredRecord> for SetRecord {
     fn from(stored: StoredRecord) -> Self {
         let StoredRecord { set, document, tag, code_hash, layout_hash, layout, state, since_index, placement, rollout } =
             stored;
-        let StoredPlacement { policy, request, new_capacity, live } = placement;
+        let StoredPlacement { policy, request, new_capacity, live, is_fixed } = placement;
         let definition = SetDefinition::from_parts(document, policy);
-        let placement = SetPlacement { request, new_capacity, live };
+        let placement = SetPlacement { request, new_capacity, live, is_fixed };
         Self { set, definition, tag, code_hash, layout_hash, layout, state, since_index, placement, rollout }
     }
 }

@@ -95,6 +95,7 @@ impl ClusterState {
             }
             CommandBody::Group(command) => self.execute_group(index, command),
             CommandBody::Table(command) => self.execute_table(index, command),
+            CommandBody::Package(command) => self.execute_package(index, command),
             CommandBody::Topic(verb) => self.execute_topic(index, verb),
             CommandBody::Security(command) => self.execute_security(index, command),
             CommandBody::Upkeep(report) => {
@@ -121,6 +122,7 @@ impl ClusterState {
         self.with_groups(index, Groups::fence);
         self.with_placement(index, Placement::update_rollouts);
         self.security.tenants_mut().sweep(self.placement.sets());
+        self.advance_packages(index);
         self.with_tables(index, Tables::advance);
         self.with_groups(index, Groups::advance);
         self.security.tenants_mut().attach_awaited(index, self.placement.sets(), &mut self.changes);
@@ -156,6 +158,7 @@ impl ClusterState {
             return Ok(repeated);
         }
         self.security.check_join(join, self.placement.sets())?;
+        self.packages.check_join(join.name, &join.types, join.is_upgraded)?;
         let joined = self.with_placement(index, |placement, cx| placement.admit(join, cx))?;
         tables::declare(&join.types, join.tables, self.rules, &mut self.placement);
         self.with_placement(index, Placement::gather);
@@ -194,6 +197,7 @@ impl ClusterState {
     }
 
     fn create_set(&mut self, index: u64, definition: &SetDefinition) -> Result<Outcome, Refusal> {
+        self.packages.check_set(definition)?;
         let record = self.placement.new_set(index, definition, self.rules)?;
         let (set, store) = (record.set, self.groups.store_for(definition, self.placement.members())?);
         if self.rules >= Rules::V4 {
@@ -209,9 +213,13 @@ impl ClusterState {
 
     // ---- groups ----
 
-    fn with_groups<T>(&mut self, index: u64, call: impl FnOnce(&mut Groups, &mut groups::Context<'_>) -> T) -> T {
-        let Self { rules, cluster, changes, placement, tables, topics, .. } = self;
-        let mut cx = groups::Context { index, rules: *rules, cluster, changes, placement, tables, topics };
+    pub(super) fn with_groups<T>(
+        &mut self,
+        index: u64,
+        call: impl FnOnce(&mut Groups, &mut groups::Context<'_>) -> T,
+    ) -> T {
+        let Self { rules, cluster, changes, placement, tables, packages, topics, .. } = self;
+        let mut cx = groups::Context { index, rules: *rules, cluster, changes, placement, tables, packages, topics };
         call(&mut self.groups, &mut cx)
     }
 

@@ -22,6 +22,7 @@ impl ClusterState {
             placement: self.placement.clone(),
             groups: self.groups.clone(),
             tables: self.tables.clone(),
+            packages: self.packages.clone(),
             topics: self.topics.clone(),
             security: self.security.without_tails(),
             upkeep: self.upkeep.clone(),
@@ -43,6 +44,7 @@ impl ClusterState {
             placement,
             groups,
             tables,
+            packages,
             topics,
             security,
             upkeep,
@@ -54,6 +56,7 @@ impl ClusterState {
             && self.placement == *placement
             && self.groups == *groups
             && self.tables == *tables
+            && self.packages == *packages
             && self.topics == *topics
             && self.security.differs_in_tails_only(security)
             && self.upkeep == *upkeep

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `dispatch` | hands each command to the parts that it concerns |
 //! | `queries` | what the services ask |
+//! | `packages` | the records and queries about uploaded types |
 //! | `upkeep` | the records and queries about stores |
 //! | `invariants` | what holds after every record |
 //! | [`snapshot`] | the state as bytes |
 
 mod dispatch;
 mod invariants;
+mod packages;
 mod queries;
 pub mod snapshot;
 mod upkeep;
@@ -21,6 +23,7 @@ use crate::command::{Command, Outcome};
 use crate::groups::Groups;
 use crate::limits::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN};
 use crate::operations::Operations;
+use crate::packages::Packages;
 use crate::placement::Placement;
 use crate::rules::Rules;
 use crate::security::Security;
@@ -50,6 +53,7 @@ pub struct ClusterState {
     placement: Placement,
     groups: Groups,
     tables: Tables,
+    packages: Packages,
     topics: Topics,
     security: Security,
     upkeep: Upkeep,
@@ -69,6 +73,7 @@ impl Default for ClusterState {
             placement: Placement::default(),
             groups: Groups::default(),
             tables: Tables::default(),
+            packages: Packages::default(),
             topics: Topics::default(),
             security: Security::default(),
             upkeep: Upkeep::default(),

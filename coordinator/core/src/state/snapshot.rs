@@ -8,6 +8,7 @@ use super::ClusterState;
 use crate::changes::Changes;
 use crate::groups::Groups;
 use crate::operations::Operations;
+use crate::packages::Packages;
 use crate::placement::{Member, Migrations, SetRecord, ShardRecord};
 use crate::rules::Rules;
 use crate::security::{Audit, Credentials, Sessions, Tenants};
@@ -93,6 +94,8 @@ struct Stored<'a> {
     groups: Cow<'a, Groups>,
     #[serde(default, skip_serializing_if = "Tables::is_empty")]
     tables: Cow<'a, Tables>,
+    #[serde(default, skip_serializing_if = "Packages::is_unused")]
+    packages: Cow<'a, Packages>,
     #[serde(default, skip_serializing_if = "Topics::is_unused")]
     topics: Cow<'a, Topics>,
     #[serde(default, skip_serializing_if = "Credentials::is_unused")]
@@ -121,6 +124,7 @@ impl<'a> From<&'a ClusterState> for Stored<'a> {
             operations: Cow::Borrowed(&state.operations),
             groups: Cow::Borrowed(&state.groups),
             tables: Cow::Borrowed(&state.tables),
+            packages: Cow::Borrowed(&state.packages),
             topics: Cow::Borrowed(&state.topics),
             upkeep: Cow::Borrowed(&state.upkeep),
             last_node,
@@ -166,6 +170,7 @@ impl From<Stored<'_>> for ClusterState {
             .into(),
             groups: stored.groups.into_owned(),
             tables: stored.tables.into_owned(),
+            packages: stored.packages.into_owned(),
             topics: stored.topics.into_owned(),
             upkeep: stored.upkeep.into_owned(),
             security: security::Stored { last_session, sessions, credentials, audit, tenants }.into(),

@@ -112,6 +112,11 @@ impl Tables {
         self.by_name.keys().map(String::as_str)
     }
 
+    pub(crate) fn current(&self, name: &str) -> Option<&TableVersion> {
+        let table = self.by_name.get(name)?;
+        table.version(table.current?.version)
+    }
+
     /// The size of a table's largest version that is retained or being uploaded.
     pub(crate) fn bytes_max(&self, name: &str) -> u64 {
         let Some(table) = self.by_name.get(name) else { return 0 };

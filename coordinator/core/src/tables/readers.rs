@@ -19,6 +19,14 @@ impl NodeTables {
         self.declared.iter().find(|ty| ty.actor_type == actor_type).map_or(&[], |ty| &ty.tables)
     }
 
+    /// Replaces the tables of an uploaded type.
+    pub(crate) fn declare_type(&mut self, actor_type: &str, tables: &[TableSchema]) {
+        self.declared.retain(|ty| ty.actor_type != actor_type);
+        self.declared.extend(
+            (!tables.is_empty()).then(|| TypeTables { actor_type: actor_type.to_owned(), tables: tables.to_vec() }),
+        );
+    }
+
     pub(crate) fn has_model(&self) -> bool {
         self.declared.iter().flat_map(|ty| &ty.tables).any(|table| matches!(table.shape, TableShape::Model { .. }))
     }
@@ -104,14 +112,19 @@ pub(super) fn participants<'a>(
 pub(super) fn table_schema<'a>(placement: &'a Placement, name: &'a str) -> Option<&'a TableSchema> {
     let running = participants(placement, name).find_map(|(set, member)| member.placement.tables.schema_for(set, name));
     running.or_else(|| {
-        let declared = declared_tables(placement).filter(|(_, schema)| schema.name == local_name(name));
+        let declared =
+            declared_tables(placement, tenant_of(name)).filter(|(_, schema)| schema.name == local_name(name));
         declared.max_by_key(|(member, _)| member.incarnation).map(|(_, schema)| schema)
     })
 }
 
-pub(super) fn declared_tables(placement: &Placement) -> impl Iterator<Item = (&Member, &TableSchema)> {
-    placement.members().alive().flat_map(|member| {
-        let types = member.placement.tables.declared.iter();
+/// Those of the types that `tenant` may use.
+pub(super) fn declared_tables<'a>(
+    placement: &'a Placement,
+    tenant: &'a str,
+) -> impl Iterator<Item = (&'a Member, &'a TableSchema)> {
+    placement.members().alive().flat_map(move |member| {
+        let types = member.placement.tables.declared.iter().filter(move |ty| member.offers(&ty.actor_type, tenant));
         types.flat_map(|ty| &ty.tables).map(move |schema| (member, schema))
     })
 }
@@ -154,6 +167,11 @@ impl Tables {
             };
             placement.members().alive().find(is_loading).map(|other| Obstacle::OtherLoads { node: &other.name })
         })
+    }
+
+    /// Whether a node holds a table for some set.
+    pub(crate) fn is_held_on(&self, name: &str, member: &Member, sets: &Sets) -> bool {
+        sets.all().flat_map(|set| self.held_on(&member.placement.tables, set)).any(|(held, _)| held == name)
     }
 
     /// The memory that tables take on each device of a node.

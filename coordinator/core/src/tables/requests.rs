@@ -27,7 +27,9 @@ impl Tables {
     }
 
     fn no_table<T>(&self, name: &str, placement: &Placement) -> Result<T, Refusal> {
-        if declared_tables(placement).any(|(_, schema)| schema.name == local_name(name)) {
+        if declared_tables(placement, ringfleet_control::tenants::tenant_of(name))
+            .any(|(_, schema)| schema.name == local_name(name))
+        {
             return refuse(format!("table `{name}` has no version yet"));
         }
         let known = list_beside(name, self.names());

@@ -6,7 +6,7 @@ use super::{Table, Tables};
 use crate::groups::Groups;
 use crate::placement::Placement;
 use ringfleet_control::tables::{HeldTable, SwitchInfo, TableInfo, TableView};
-use ringfleet_control::tenants::full_name;
+use ringfleet_control::tenants::{full_name, tenant_of};
 use std::collections::BTreeSet;
 
 impl Tables {
@@ -18,7 +18,7 @@ impl Tables {
         placement: &Placement,
         groups: &Groups,
     ) -> Vec<TableInfo> {
-        let declared = declared_tables(placement).map(|(_, schema)| full_name(tenant, &schema.name));
+        let declared = declared_tables(placement, tenant).map(|(_, schema)| full_name(tenant, &schema.name));
         let names: BTreeSet<String> = self.by_name.keys().cloned().chain(declared).collect();
         let names = names.iter().filter(|name| only.is_none_or(|only| only == *name));
         names
@@ -32,7 +32,7 @@ impl Tables {
         info.schema = table_schema(placement, name).cloned();
         // A model with several outputs has an encoding of its own, so all nodes must be able to load it.
         if let Some(schema) = &mut info.schema {
-            let others = declared_tables(placement)
+            let others = declared_tables(placement, tenant_of(name))
                 .filter(|(_, it)| it.name == schema.name && it.layout_hash == schema.layout_hash);
             schema.outputs = others.map(|(_, it)| it.outputs).min().flatten();
         }

@@ -5,6 +5,7 @@ mod deletion;
 mod formats;
 mod histories;
 mod moves;
+mod packages;
 mod tables;
 mod topics;
 mod traps;

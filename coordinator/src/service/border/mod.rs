@@ -36,6 +36,7 @@ impl Service {
         };
         let asks_for_credentials = (&request.tables, &request.topics, &request.verb)
             == (&None, &None, &AdminVerb::Types)
+            && request.packages.is_none()
             && matches!(request.security.as_deref(), Some(SecurityVerb::View { .. }));
         let sees_all = claims.is_administrator(caller.role)
             || caller.role == Role::Coordinator

@@ -2,6 +2,7 @@
 
 use ringfleet_control::credentials::{Holder, SecurityAnswer};
 use ringfleet_control::durability::GROUP_DEFAULT;
+use ringfleet_control::packages::PackageAnswer;
 use ringfleet_control::tables::TableAnswer;
 use ringfleet_control::tenants::{Scope, local_name};
 use ringfleet_control::topics::{TopicAnswer, TopicInfo};
@@ -34,6 +35,7 @@ fn localize_topic(topic: &mut TopicInfo) {
 /// The health port shows all tenants. Without its address, commands ask the node for their tenant's part.
 fn confine_node(state: &ClusterState, scope: &Scope, node: &mut NodeInfo) {
     node.http_addr.clear();
+    node.types.retain(|name| state.is_type_for(name, &scope.tenant));
     let conditions = &mut node.load.conditions;
     for set in [&mut conditions.shed_set, &mut conditions.full_set, &mut conditions.waiting_set] {
         set.take_if(|set| !state.is_read_in(scope, *set));
@@ -54,6 +56,17 @@ pub(in crate::service) fn confine(state: &ClusterState, scope: &Scope, reply: &m
                 table.sets.iter_mut().for_each(localize);
             }
         }
+        AdminReply::Packages(PackageAnswer::Types(types)) => {
+            types.retain(|ty| ty.tenant.as_ref().is_none_or(|only| *only == scope.tenant));
+            for ty in types {
+                ty.sets.retain(|set| scope.may_read(set));
+                ty.sets.iter_mut().for_each(localize);
+                // These name the sets and keys of any tenant.
+                ty.refused = None;
+                ty.problems.clear();
+                ty.switch.iter_mut().for_each(|switch| switch.waiting_for.clear());
+            }
+        }
         AdminReply::Topics(TopicAnswer::Topics(topics)) => {
             topics.retain(|topic| scope.may_subscribe(&topic.spec.name));
             topics.iter_mut().for_each(localize_topic);
@@ -62,6 +75,7 @@ pub(in crate::service) fn confine(state: &ClusterState, scope: &Scope, reply: &m
         AdminReply::Security(answer) => confine_security(scope, answer),
         AdminReply::Failed(_)
         | AdminReply::Connectors(_)
+        | AdminReply::Packages(PackageAnswer::Package(_) | PackageAnswer::Accepted(_))
         | AdminReply::Tables(TableAnswer::Accepted(_))
         | AdminReply::Topics(TopicAnswer::Applied(_) | TopicAnswer::Accepted(_)) => {}
     }
@@ -70,7 +84,8 @@ pub(in crate::service) fn confine(state: &ClusterState, scope: &Scope, reply: &m
 fn confine_answer(state: &ClusterState, scope: &Scope, answer: &mut AdminAnswer) {
     match answer {
         AdminAnswer::Nodes(nodes) => nodes.iter_mut().for_each(|node| confine_node(state, scope, node)),
-        AdminAnswer::NodeDetail { info, shards, types: _ } => {
+        AdminAnswer::NodeDetail { info, shards, types } => {
+            types.retain(|ty| state.is_type_for(&ty.name, &scope.tenant));
             confine_node(state, scope, info);
             shards.retain(|shard| state.is_read_in(scope, shard.set));
         }
@@ -86,13 +101,13 @@ fn confine_answer(state: &ClusterState, scope: &Scope, answer: &mut AdminAnswer)
             keep(scope, groups, |group| &mut group.name);
             groups.iter_mut().flat_map(|group| &mut group.sets).for_each(localize);
         }
+        AdminAnswer::Types(types) => types.retain(|ty| state.is_type_for(&ty.report.name, &scope.tenant)),
         // These are made for the scope.
         AdminAnswer::Directory(_) | AdminAnswer::DirectoryChanged(_) | AdminAnswer::Status(_) => {}
         // No scope may ask for these.
         AdminAnswer::Drain(_) | AdminAnswer::CoordinatorsChanged { .. } => {}
         AdminAnswer::Set { .. }
         | AdminAnswer::Coordinators(_)
-        | AdminAnswer::Types(_)
         | AdminAnswer::Unchanged { .. }
         | AdminAnswer::Session { .. }
         | AdminAnswer::Requested { .. } => {}

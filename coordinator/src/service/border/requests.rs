@@ -3,6 +3,7 @@
 use ringfleet_control::credentials::SecurityVerb;
 use ringfleet_control::document::TENANT_DEFAULT;
 use ringfleet_control::durability::RestoreRequest;
+use ringfleet_control::packages::PackageVerb;
 use ringfleet_control::tables::TableVerb;
 use ringfleet_control::tenants::{Scope, full_name, local_name, tenant_of};
 use ringfleet_control::topics::TopicVerb;
@@ -81,6 +82,7 @@ pub(super) fn admit(scope: &Scope, request: &mut AdminRequest) -> Admitted {
         force: _,
         key_types: _,
         tables,
+        packages,
         topics,
         security,
         // They are served within the scope.
@@ -89,6 +91,10 @@ pub(super) fn admit(scope: &Scope, request: &mut AdminRequest) -> Admitted {
     } = request;
     if move_to.is_some() {
         return for_administrators("move a group to another store");
+    }
+    // Uploaded code runs in the agents that all tenants share.
+    if packages.as_deref().is_some_and(|verb| !matches!(verb, PackageVerb::List { .. })) {
+        return for_administrators("change or fetch actor types");
     }
     admit_verb(scope, verb)?;
     tables.iter_mut().try_for_each(|verb| admit_table(scope, verb))?;

@@ -1,10 +1,11 @@
-//! `ringfleet actor list|show`
+//! `ringfleet actor list|show`, and the verbs of [uploads](super::uploads).
 
 use clap::Subcommand;
 use ringfleet_ir::Program;
 use ringfleet_proto::control::{MessageReport, RecordLayout, TypeInfo, TypeReport};
 use ringfleet_records::floats;
 
+use super::uploads::{self, PutArgs, RollbackArgs};
 use crate::actor_types as types;
 use crate::app::App;
 use crate::error::{CtlError, CtlResult};
@@ -26,12 +27,29 @@ pub enum ActorVerb {
         /// Show the type in this binary, without contacting a cluster.
         #[arg(long)]
         linked: bool,
-        /// Print the handlers' intermediate representation, from this binary.
+        /// Print the handlers' intermediate representation, from this binary or an uploaded package.
         #[arg(long, conflicts_with = "cuda")]
         ir: bool,
-        /// Print the generated CUDA C++, from this binary.
+        /// Print the generated CUDA C++, from this binary or an uploaded package.
         #[arg(long)]
         cuda: bool,
+        /// Print the source files of an uploaded type.
+        #[arg(long, conflicts_with_all = ["ir", "cuda", "linked"])]
+        source: bool,
+    },
+    /// Deploy an actor type, or a new version of one, to the running cluster.
+    Put(PutArgs),
+    /// List the retained versions of uploaded types.
+    Versions {
+        /// Name of the actor type [default: all].
+        name: Option<String>,
+    },
+    /// Switch an uploaded type to a retained version.
+    Rollback(RollbackArgs),
+    /// Delete an uploaded type that has no sets.
+    Delete {
+        /// Name of the actor type.
+        name: String,
     },
 }
 
@@ -39,11 +57,18 @@ pub enum ActorVerb {
 pub async fn run(app: &App, verb: &ActorVerb) -> CtlResult {
     match verb {
         ActorVerb::List { linked } => out::print(app.global.output, &infos(app, *linked).await?, |infos| list(infos)),
-        ActorVerb::Show { name, ir: true, .. } => code(app, name, |program| Ok(ringfleet_ir::show::show(program))),
-        ActorVerb::Show { name, cuda: true, .. } => {
-            code(app, name, |program| ringfleet_ir::cuda::device_code(program).map(|code| code.text))
+        ActorVerb::Show { name, linked, ir: true, .. } => {
+            code(app, name, *linked, |program| Ok(ringfleet_ir::show::show(program))).await
         }
+        ActorVerb::Show { name, linked, cuda: true, .. } => {
+            code(app, name, *linked, |program| ringfleet_ir::cuda::device_code(program).map(|code| code.text)).await
+        }
+        ActorVerb::Show { name, source: true, .. } => source(app, name).await,
         ActorVerb::Show { name, linked, .. } => show(app, name, *linked).await,
+        ActorVerb::Put(args) => uploads::put(app, args).await,
+        ActorVerb::Versions { name } => uploads::versions(app, name.as_deref()).await,
+        ActorVerb::Rollback(args) => uploads::rollback(app, args).await,
+        ActorVerb::Delete { name } => uploads::delete(app, name).await,
     }
 }
 
@@ -61,10 +86,33 @@ pub async fn show(app: &App, name: &str, linked: bool) -> CtlResult {
     })
 }
 
-/// Prints what is made from the handlers of a type of this build.
-fn code(app: &App, name: &str, text: impl Fn(&Program) -> Result<String, ringfleet_ir::Error>) -> CtlResult {
+async fn source(app: &App, name: &str) -> CtlResult {
+    let package = uploads::current(&app.cluster()?, name).await?.filter(|(_, package)| !package.sources.is_empty());
+    let absent = || CtlError::failed(format!("showing actor type {name}"), "no package of that name has its source");
+    let sources = package.ok_or_else(absent)?.1.sources;
+    let is_shown = |c: &char| !c.is_control() || matches!(c, '\n' | '\t');
+    out::write_text(
+        &sources
+            .iter()
+            .map(|(file, text)| format!("// {file}\n{}\n", String::from_iter(text.chars().filter(is_shown))))
+            .collect::<String>(),
+    )
+}
+
+/// Prints what is made from the handlers of a type of this build, or else of an uploaded one.
+async fn code(
+    app: &App,
+    name: &str,
+    only_linked: bool,
+    text: impl Fn(&Program) -> Result<String, ringfleet_ir::Error>,
+) -> CtlResult {
     let act = || format!("showing actor type {name}");
     let Some(ty) = app.types.iter().find(|ty| ty.name == name) else {
+        if let Some(cluster) = app.cluster().ok().filter(|_| !only_linked)
+            && let Some((_, package)) = uploads::current(&cluster, name).await?
+        {
+            return out::write_text(&text(&package.program).map_err(|error| CtlError::failed(act(), error))?);
+        }
         let known: Vec<&str> = app.types.iter().map(|ty| ty.name).collect();
         return Err(CtlError::failed(act(), format!("not in this build; it has {}", known.join(", "))));
     };

@@ -29,6 +29,7 @@ boxed! {
     ask(cmd::ask::AskArgs) => cmd::ask::run(app, &args);
     audit(cmd::audit::AuditVerb) => cmd::audit::run(app, &args);
     broadcast(cmd::broadcast::BroadcastArgs) => cmd::broadcast::run(app, &args);
+    check(cmd::check::CheckArgs) => cmd::check::run(app, &args);
     checkpoint(cmd::checkpoint::CheckpointVerb) => cmd::checkpoint::run(app, &args);
     connector(cmd::connector::ConnectorVerb) => cmd::connector::run(app, &args);
     console(cmd::console::ConsoleArgs) => cmd::console::run(app, args);

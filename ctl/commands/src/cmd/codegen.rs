@@ -54,7 +54,7 @@ pub fn run(linked: &[&'static TypeDescriptor], format: Format, args: &CodegenArg
 
 /// The text of each file, by its path in the folder. Only the options depend on the architecture.
 fn files(linked: &[&'static TypeDescriptor], selection: &Selection) -> CtlResult<BTreeMap<String, String>> {
-    let types = selection.types(linked)?;
+    let types = selection.types(linked, &BTreeMap::new())?;
     let mut files = BTreeMap::new();
     for target in selection.targets() {
         let kernel = target.kernel_unit(&types)?;

@@ -70,7 +70,9 @@ async fn set(app: &App, name: &str) -> CtlResult {
     let tables = super::table::of_set(&cluster, name).await?;
     let owns = |member: &MemberView| detail.shards.iter().any(|shard| shard.incarnation == member.incarnation);
     let hot = HotKeys::read(&cluster, &directory, Some(name), owns, &[]).await;
-    let more = super::table::property(&tables).into_iter().chain(recovery).chain([hot.property()]).collect();
+    let package = super::uploads::property(&cluster, &detail.info.document.spec.actor_type).await?;
+    let more =
+        package.into_iter().chain(super::table::property(&tables)).chain(recovery).chain([hot.property()]).collect();
     let value = json!({
         "info": detail.info, "layout": detail.layout, "builds": detail.builds, "shards": rows, "group": group,
         "tables": tables, "hot_keys": hot.keys, "hot_keys_missing_nodes": hot.missing,

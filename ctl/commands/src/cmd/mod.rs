@@ -49,6 +49,7 @@ pub mod tenant;
 pub mod top;
 pub mod topic;
 pub mod trace;
+pub mod uploads;
 pub mod version;
 mod watch;
 pub mod watch_actor;

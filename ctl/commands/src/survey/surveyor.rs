@@ -48,6 +48,7 @@ struct Surveyor {
     shards: Arc<Value>,
     dead_letters: Kept,
     tables: Kept,
+    types: Kept,
     connectors: Kept,
     failures: Failures,
 }
@@ -76,6 +77,7 @@ pub(crate) async fn answer(
             Subject::DeadLetters => surveyor.dead_letters(&dead_letters).await,
             Subject::Failures => surveyor.failures().await,
             Subject::Tables => surveyor.tables().await,
+            Subject::Types => surveyor.types().await,
             Subject::Connectors => surveyor.connectors().await,
         };
         // The request may have ended meanwhile.
@@ -93,6 +95,7 @@ impl Surveyor {
             shards: Arc::default(),
             dead_letters: None,
             tables: None,
+            types: None,
             connectors: None,
             failures: Failures::default(),
         }
@@ -147,6 +150,16 @@ impl Surveyor {
         self.cluster.deadline = self.cluster.env.now() + READ_TIMEOUT;
         let answer = crate::cmd::table::for_console(&self.cluster).await.map(Arc::new).map_err(|error| error.text);
         self.tables.insert((self.cluster.env.now(), answer)).1.clone()
+    }
+
+    async fn types(&mut self) -> Answer {
+        if let Some(answer) = self.recent(&self.types, OVERVIEW_AGE_MAX) {
+            return answer;
+        }
+        self.cluster.deadline = self.cluster.env.now() + READ_TIMEOUT;
+        let types = crate::cmd::uploads::all(&self.cluster).await;
+        let answer = types.map(|types| Arc::new(json!(types))).map_err(|error| error.text);
+        self.types.insert((self.cluster.env.now(), answer)).1.clone()
     }
 
     async fn connectors(&mut self) -> Answer {

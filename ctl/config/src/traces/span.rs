@@ -158,6 +158,9 @@ pub struct Span {
     pub gpu: bool,
     pub actor_type: String,
     pub code_hash: u64,
+    /// Of an uploaded type.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
     /// The version of each table that the code reads; 0 before the first.
     pub tables: BTreeMap<String, u32>,
     pub outcome: Outcome,
@@ -204,6 +207,7 @@ impl Span {
             }
         };
         let state = ty.filter(|_| !record.state.is_empty()).map(Layout::of_state);
+        let ran = own.versions.iter().rfind(|it| it.since_ms <= Hlc(head.hlc).wall_ms()).or(own.versions.first());
         let words = [
             head.to_key,
             head.from().key,
@@ -231,7 +235,8 @@ impl Span {
             worker: head.worker,
             gpu: head.has(SPAN_GPU),
             actor_type: ty.map(|ty| ty.name.clone()).unwrap_or_default(),
-            code_hash: ty.map_or(0, |ty| ty.code_hash),
+            code_hash: ran.map(|it| it.code_hash).or(ty.map(|ty| ty.code_hash)).unwrap_or(0),
+            version: ran.map(|it| it.version),
             tables: own
                 .tables
                 .iter()

@@ -121,6 +121,16 @@ export interface SharedTable {
   versions: { version: number; states: string[]; rows: number | null; bytes: number; time_ms: number; digest: string; note: string }[];
 }
 
+export interface UploadedType {
+  name: string;
+  tenant: string | null;
+  version: number;
+  versions: { version: number; digest: string; bytes: number; note: string; time_ms: number }[];
+  sets: string[];
+  switch: { version: number; waiting_for: string[] } | null;
+  problems: string[];
+}
+
 export interface Connector {
   name: string;
   route: string;

@@ -82,6 +82,13 @@ groups:
         annotations:
           summary: Table {{ $labels.table }} cannot be loaded on {{ $labels.instance }}
           runbook: docs/operate/runbook.md#ringfleettablenotloaded
+      - alert: RingfleetTypeNotLoaded
+        expr: ringfleet_type_load_failing{job="ringfleet"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Actor type {{ $labels.type }} cannot be loaded on {{ $labels.instance }}
+          runbook: docs/operate/runbook.md#ringfleettypenotloaded
       - alert: RingfleetMigrationsFailing
         expr: sum by (job) (increase(ringfleet_coordinator_migrations_total{job="ringfleet", result="aborted"}[5m])) > 0
         for: 10m

@@ -3,6 +3,7 @@
 use ringfleet_abi::model;
 
 use super::{AnyTable, Key, Model, TableDescriptor};
+use crate::loaded::layouts::{keep_all, keep_text};
 
 /// How a handler passes a categorical feature, if not by its code in training. See [`Model::categories`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,6 +131,21 @@ impl<const N: usize, const K: usize> AnyTable for MultiModel<N, K> {
 }
 
 impl TableDescriptor {
+    /// For a model that a checked package declares.
+    pub(crate) fn of_model(
+        name: &'static str,
+        features: usize,
+        outputs: usize,
+        named: &[(String, Option<Vec<String>>)],
+    ) -> Result<Self, String> {
+        let categories = named.iter().filter_map(|(feature, listed)| Some((feature, listed.as_ref()?)));
+        let categories = categories.map(|(feature, listed)| {
+            Ok(Category { feature: keep_text(feature)?, listed: keep_all(listed.iter().map(|it| keep_text(it)))? })
+        });
+        let names = keep_all(named.iter().map(|(feature, _)| keep_text(feature)))?;
+        Ok(Self { outputs, ..Self::of_features(name, features, Features { names, categories: keep_all(categories)? }) })
+    }
+
     /// The outputs of a model.
     #[must_use]
     pub fn outputs(&self) -> usize {

@@ -6,6 +6,9 @@ use ringfleet_actor::{FieldType, KindDescriptor, TypeDescriptor};
 
 use super::host::{self, Stream};
 
+#[path = "loaded.rs"]
+pub mod loaded;
+
 /// SplitMix64.
 pub struct Random(pub u64);
 
@@ -124,6 +127,13 @@ pub fn compare_streams(name: &str, types: &[&'static TypeDescriptor], streams: &
     let messages: usize = streams.iter().map(|stream| stream.envelopes.len()).sum();
     host.note(&format!("{} {handlers} {} {messages}\n", types.len(), streams.len()));
     let on_host = host.run(streams);
+    let load = |ty: &&'static TypeDescriptor| {
+        let bytes = (ty.width == ringfleet_actor::Width::Lane)
+            .then(|| ringfleet_actor::package::of(ty).expect("a program").to_bytes());
+        bytes
+            .map(|bytes| loaded::both(&bytes).unwrap_or_else(|cause| panic!("{} cannot be uploaded: {cause}", ty.name)))
+    };
+    let uploaded = Vec::from_iter(types.iter().map(load));
     let (mut handled, mut failed) = (0, 0);
     for (at, stream) in streams.iter().enumerate() {
         let ty = types[stream.ty];
@@ -136,6 +146,10 @@ pub fn compare_streams(name: &str, types: &[&'static TypeDescriptor], streams: &
         assert_eq!(on_host[at].0, effects, "{}, stream {at}", ty.name);
         assert_eq!(&on_host[at].1[..ty.state_bytes], native.bytes(), "{}, stream {at}", ty.name);
         assert!(on_host[at].1[ty.state_bytes..].iter().all(|byte| *byte == 0), "padding is not zero");
+        for code in uploaded[stream.ty].iter().flatten() {
+            let (by_package, state) = loaded::run(code, &stream.envelopes, &[]);
+            assert_eq!((&by_package, &state[..]), (&effects, native.bytes()), "{} uploaded, stream {at}", ty.name);
+        }
         handled += effects.handled;
         failed += usize::from(effects.failed.is_some());
     }

@@ -12,6 +12,7 @@ mod graph;
 mod host;
 mod math;
 mod optimised;
+mod packages;
 mod records;
 #[path = "../schedule/mod.rs"]
 mod schedule;

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::slice;
 use std::sync::atomic::Ordering;
 
+use crate::sets::Handler;
 use ringfleet_abi::envelope::FLAGS_SHIFT;
 use ringfleet_abi::limits::{BROADCAST_SLOTS_MAX, SET_SHARDS_MAX};
 use ringfleet_abi::mutants::{Mutant, is_on};
@@ -357,7 +358,7 @@ impl Core {
         // SAFETY: the slot has room for a state of the set's type, and this worker alone touches it.
         let state = unsafe { state_of(slot, ty) };
         if ty.width == Width::Lane {
-            (ty.init)(state)
+            Handler(ty, entry.code.as_deref()).init(state)
         } else {
             state.fill(0)
         }
@@ -397,16 +398,17 @@ impl Core {
         if !long.is_empty() {
             ctx.set_payload(long);
         }
-        let mut is_recorded = false;
+        let (mut is_recorded, mut code) = (false, None);
         if let Some(entry) = self.sets.get(envelope.to_set) {
             ctx.set_tables(&entry.tables);
+            code = entry.code.as_deref();
             self.tenant = entry.border.tenant;
             is_recorded = envelope.flags().has(Flags::TRACE) | entry.is_probed;
             if is_recorded {
                 self.out.recorder.begin(envelope, long, header.hlc(), &entry.table_versions);
             }
         }
-        let outcome = self.stopwatch.handle(ty, state, envelope, &mut ctx);
+        let outcome = self.stopwatch.handle(Handler(ty, code), state, envelope, &mut ctx);
         let (stopped, replied, site) = (ctx.stopped(), ctx.replied(), ctx.fault_site());
         if ty.width != Width::Lane {
             self.note_wide(envelope);
@@ -611,7 +613,7 @@ impl Core {
         let state = unsafe { state_of(slot, ty) };
         state.fill(0);
         if ty.width == Width::Lane {
-            (ty.init)(state);
+            Handler(ty, self.sets.get(envelope.to_set).and_then(|entry| entry.code.as_deref())).init(state);
         }
         if let Some(shard) = self.shard_mut(envelope) {
             shard.renew(slot);

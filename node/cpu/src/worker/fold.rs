@@ -6,12 +6,14 @@
 
 use ringfleet_abi::limits::STATE_BYTES_MAX;
 use ringfleet_abi::{Combiner, Consumer, Envelope, Flags, Hlc};
-use ringfleet_actor::{Ctx, TypeDescriptor};
+use ringfleet_actor::Ctx;
+use ringfleet_actor::loaded::ActorType;
 
 use super::Core;
 use super::answer::Origin;
 use super::execute::{NOTHING, state_of};
 use crate::memory::HeapRing;
+use crate::sets::Handler;
 
 const MARK_BITS: u32 = 8;
 /// An actor is hot after so many messages in one turn of an input.
@@ -21,9 +23,9 @@ const PARTS_MIN: usize = 3;
 
 /// The combiners of the kinds that a type handles. None if it broadcasts: one such handler may use up the room that is kept for the rest.
 /// None for a wide type either, whose state is too large to try a merged message on a copy.
-pub(crate) fn combiners_of(ty: &'static TypeDescriptor) -> Box<[(u16, Combiner)]> {
+pub(crate) fn combiners_of(ty: &ActorType) -> Box<[(u16, Combiner)]> {
     let combiners = ty.handled_combiners();
-    if combiners.is_empty() || ty.width != ringfleet_actor::Width::Lane || ty.may_broadcast() {
+    if combiners.is_empty() || ty.descriptor().width != ringfleet_actor::Width::Lane || ty.may_broadcast() {
         Box::default()
     } else {
         combiners.into()
@@ -176,9 +178,10 @@ impl Core {
         copy.copy_from_slice(state);
         let (hlc, mut draws) = (header.hlc().max(envelope.hlc).max(self.now_hlc) + 1, keep.draws);
         let mut ctx = Ctx::new(envelope.to(), envelope, Hlc(hlc), &mut self.sends, &mut draws);
-        if let Some(entry) = self.sets.get(envelope.to_set) {
-            ctx.set_tables(&entry.tables);
-        }
-        (ty.handle)(copy, envelope, &mut ctx).is_ok() && !ctx.stopped() && self.timers_sent() == 0
+        let Some(entry) = self.sets.get(envelope.to_set) else { return false };
+        ctx.set_tables(&entry.tables);
+        Handler(ty, entry.code.as_deref()).call(copy, envelope, &mut ctx).is_ok()
+            && !ctx.stopped()
+            && self.timers_sent() == 0
     }
 }

@@ -77,7 +77,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use ringfleet_abi::{Consumer, DeadLetters, DeadReason, Envelope, Producer, SetId, WorkerCounters};
-use ringfleet_actor::{SendBuffer, TableData, TypeDescriptor};
+use ringfleet_actor::{SendBuffer, TypeDescriptor};
 use ringfleet_env::Clock;
 
 use self::budget::{Budget, Grant};
@@ -192,7 +192,7 @@ pub(crate) struct WorkerRings {
     pub(crate) egress: Producer<HeapRing>,
     pub(crate) control: Consumer<HeapRing>,
     /// One for each bind in `control`.
-    pub(crate) tables: Receiver<TableData>,
+    pub(crate) tables: Receiver<ringfleet_device::tables::SharedTable>,
     pub(crate) status: Producer<HeapRing>,
 }
 
@@ -205,7 +205,7 @@ pub(crate) struct Worker {
     intake: Intake,
     packer: Packer,
     control: Consumer<HeapRing>,
-    tables: Receiver<TableData>,
+    tables: Receiver<ringfleet_device::tables::SharedTable>,
     page: Arc<DevicePage>,
     clock: Arc<dyn Clock>,
     types: Arc<[&'static TypeDescriptor]>,

@@ -5,9 +5,10 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::sets::Handler;
 use ringfleet_abi::Envelope;
 use ringfleet_abi::hash::mix64;
-use ringfleet_actor::{Ctx, Fault, TypeDescriptor};
+use ringfleet_actor::{Ctx, Fault};
 use ringfleet_device::profile::{Activity, Phase, Profile, Spent};
 use ringfleet_env::Clock;
 
@@ -131,32 +132,38 @@ impl Stopwatch {
     #[inline(always)]
     pub(super) fn handle(
         &mut self,
-        ty: &TypeDescriptor,
+        handler: Handler<'_>,
         state: &mut [u8],
         envelope: &Envelope,
         ctx: &mut Ctx<'_>,
     ) -> Result<(), Fault> {
-        if self.handlers.is_due() { self.time(ty, state, envelope, ctx) } else { (ty.handle)(state, envelope, ctx) }
+        if self.handlers.is_due() {
+            self.time(handler, state, envelope, ctx)
+        } else {
+            handler.call(state, envelope, ctx)
+        }
     }
 
     #[cold]
     #[inline(never)]
     fn time(
         &mut self,
-        ty: &TypeDescriptor,
+        handler: Handler<'_>,
         state: &mut [u8],
         envelope: &Envelope,
         ctx: &mut Ctx<'_>,
     ) -> Result<(), Fault> {
         // Reading the clock takes longer than many handlers, so that is measured too, and taken off.
         let (before_ns, began_ns) = (self.clock.monotonic_ns(), self.clock.monotonic_ns());
-        let outcome = (ty.handle)(state, envelope, ctx);
+        let outcome = handler.call(state, envelope, ctx);
         let ended_ns = self.clock.monotonic_ns();
         let took_ns = ended_ns.saturating_sub(began_ns).saturating_sub(began_ns.saturating_sub(before_ns));
         let weight = self.handlers.restart(ended_ns);
         // A sender can make up kinds, which would fill the profile.
         if outcome != Err(Fault::BadMessage) {
-            self.times.lock().add(Activity::handler(ty.name, envelope.kind), Spent::ns(took_ns.saturating_mul(weight)));
+            self.times
+                .lock()
+                .add(Activity::handler(handler.0.name, envelope.kind), Spent::ns(took_ns.saturating_mul(weight)));
         }
         outcome
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
 
 use ringfleet_abi::{SetId, Status};
-use ringfleet_actor::TableData;
+use ringfleet_device::tables::SharedTable;
 
 use super::{Worker, WorkerPage, phase};
 
@@ -15,7 +15,9 @@ use super::{Worker, WorkerPage, phase};
 #[derive(Debug, Default)]
 pub(crate) struct HostTables {
     /// By ticket.
-    pub(crate) data: BTreeMap<u64, TableData>,
+    pub(crate) data: BTreeMap<u64, SharedTable>,
+    /// The slots of the longest message that all rings take.
+    message_slots: usize,
     /// Slots whose last bind had no data.
     failed: BTreeSet<(SetId, u16)>,
     /// The answers to binds that some worker has not carried out.
@@ -24,6 +26,17 @@ pub(crate) struct HostTables {
 }
 
 impl HostTables {
+    pub(crate) fn new(message_slots: usize) -> Self {
+        Self { message_slots, ..Self::default() }
+    }
+
+    /// The load of a type whose messages do not fit the rings fails.
+    pub(crate) fn put(&mut self, table: u64, data: SharedTable) {
+        if data.code().is_none_or(|code| code.package().program.message_slots() <= self.message_slots) {
+            self.data.entry(table).or_insert(data);
+        }
+    }
+
     /// The answer to a load.
     pub(crate) fn load(&self, table: u64) -> Status {
         if self.data.contains_key(&table) { Status::TableLoaded { table } } else { Status::TableFailed { table } }
@@ -68,7 +81,10 @@ impl Worker {
     /// Handlers find a table by its name, so it replaces the one of the same tag.
     pub(super) fn bind_table(&mut self, set: SetId, slot: usize) {
         let data = self.tables.try_recv().expect("the port sends a bind's data before the bind");
-        if let Some(entry) = self.core.sets.get_mut(set.0) {
+        if let Some(code) = data.code() {
+            self.core.sets.set_code(set, code);
+        } else if let Some(entry) = self.core.sets.get_mut(set.0) {
+            let data = data.data().clone();
             entry.table_versions.resize(entry.table_versions.len().max(slot + 1), 0);
             entry.table_versions[slot] = data.version();
             entry.tables.retain(|old| old.tag() != data.tag());

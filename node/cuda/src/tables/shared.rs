@@ -154,6 +154,7 @@ impl Tables {
 
     /// The set has no shard here, so no handler reads its tables.
     pub(super) fn unbind_tables(&mut self, set: SetId) {
+        self.packages.remove_set(set);
         self.shared.sets.remove(&set);
         self.shared.switching.retain(|other| *other != set);
         self.free_tables();
@@ -163,7 +164,7 @@ impl Tables {
         match self.shared.sets.get(&set) {
             Some(bindings) if bindings.failed != 0 => Bound::Never,
             Some(bindings) if bindings.switch.is_some() || !bindings.waiting.is_empty() => Bound::NotYet,
-            _ => Bound::Yes,
+            _ => self.packages.bound(set),
         }
     }
 

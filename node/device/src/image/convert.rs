@@ -18,20 +18,36 @@ impl Image {
     /// their offset in the new one. `None` if the image is corrupt or a field lies outside a state.
     #[must_use]
     pub fn converted(&self, layout_hash: u64, initial: &[u8], fields: &[(Range<usize>, usize)]) -> Option<Self> {
-        let old = self.unchecked_head().filter(|head| head.schema.state_bytes() <= WIDE_STATE_BYTES_MAX)?;
-        // The device that restores the result checks the timestamps.
-        let contents = self.clone().open_piece(&old.schema, u64::MAX).ok()?;
-        let mut state = initial.to_vec();
-        state.resize(initial.len().max(1).next_multiple_of(STATE_ALIGN), 0);
-        let head = Head { schema: Schema { layout_hash, state_bytes: state.len() as u64, ..old.schema }, ..old };
-        let mut bytes = Vec::with_capacity(old.states_at() + contents.actors().len() * state.len() + DIGEST_BYTES);
-        bytes.extend_from_slice(bytes_of(&head));
-        bytes.extend_from_slice(&self.0[size_of::<Head>()..old.states_at()]);
-        for (_, before) in contents.actors() {
+        self.with_states(layout_hash, initial.len(), |_, before, state| {
+            state[..initial.len()].copy_from_slice(initial);
             for (from, to) in fields {
                 state.get_mut(*to..to + from.len())?.copy_from_slice(before.get(from.clone())?);
             }
-            bytes.extend_from_slice(&state);
+            Some(())
+        })
+    }
+
+    /// The same actors and timers under `layout_hash`. `convert` gets each key, its old state and a zeroed new one. `None` if it gives
+    /// that, or the image is corrupt.
+    #[must_use]
+    pub fn with_states(
+        &self,
+        layout_hash: u64,
+        state_bytes: usize,
+        mut convert: impl FnMut(u64, &[u8], &mut [u8]) -> Option<()>,
+    ) -> Option<Self> {
+        let old = self.unchecked_head().filter(|head| head.schema.state_bytes() <= WIDE_STATE_BYTES_MAX)?;
+        // The device that restores the result checks the timestamps.
+        let contents = self.clone().open_piece(&old.schema, u64::MAX).ok()?;
+        let stride = state_bytes.max(1).next_multiple_of(STATE_ALIGN);
+        let head = Head { schema: Schema { layout_hash, state_bytes: stride as u64, ..old.schema }, ..old };
+        let mut bytes = Vec::with_capacity(old.states_at() + contents.actors().len() * stride + DIGEST_BYTES);
+        bytes.extend_from_slice(bytes_of(&head));
+        bytes.extend_from_slice(&self.0[size_of::<Head>()..old.states_at()]);
+        for (actor, before) in contents.actors() {
+            let at = bytes.len();
+            bytes.resize(at + stride, 0);
+            convert(actor.key, before, &mut bytes[at..])?;
         }
         Some(seal(bytes))
     }

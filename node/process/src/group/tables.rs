@@ -85,7 +85,10 @@ impl GroupTables {
     /// Gives a returning member the data, and returns the controls that follow its sets.
     pub(super) fn replay<M: Member + ?Sized>(&mut self, device: &mut M, member: usize, members: usize) -> Vec<Control> {
         let (mut controls, mut drops) = (Vec::new(), Vec::new());
-        for (&table, ticket) in &mut self.tickets {
+        // A type comes before the tables that it reads.
+        let mut tickets = Vec::from_iter(&mut self.tickets);
+        tickets.sort_by_key(|(_, ticket)| ticket.data.code().is_none());
+        for (&table, ticket) in tickets {
             device.put_table(table, ticket.data.clone());
             if !ticket.failed.is_empty() {
                 ticket.failed.insert(member);
@@ -94,7 +97,9 @@ impl GroupTables {
             }
             drops.extend(ticket.is_dropped.then_some(Control::DropTable { table }));
         }
-        controls.extend(self.bound.iter().map(|(&(set, slot), &table)| Control::BindTable { set, slot, table }));
+        let mut bound = Vec::from_iter(&self.bound);
+        bound.sort_by_key(|((_, slot), _)| *slot != ringfleet_abi::control::TYPE_SLOT);
+        controls.extend(bound.into_iter().map(|(&(set, slot), &table)| Control::BindTable { set, slot, table }));
         let is_answered = |control: &&Control| match control {
             Control::BindTable { table, .. } => self.tickets.get(table).is_some_and(|ticket| ticket.failed.is_empty()),
             _ => true,

@@ -119,6 +119,10 @@ impl NodeProto {
         match resident.state {
             State::Live => {}
             State::Assigning | State::Opening { .. } => return answer_busy(&mut self.inbound, source, &run.header),
+            // It keeps its epoch, so no newer placement would end the wait of a sender that is told `Moved`.
+            State::Paused if self.durable.is_retyping(shard.set) => {
+                return answer_busy(&mut self.inbound, source, &run.header);
+            }
             State::Flushing { .. } | State::Draining | State::Releasing | State::Paused => {
                 return self.moved(source, run, placed);
             }

@@ -129,8 +129,9 @@ impl NodeProto {
             self.with_durable(|durable, cx| durable.give_up(shard, cx));
             self.reconcile(shard);
         }
+        let has_retyped = self.advance_retypes(None);
         let advanced = self.with_durable(Durable::advance);
-        let progress = advanced.has_new_phase || !unwanted.is_empty();
+        let progress = advanced.has_new_phase || has_retyped || !unwanted.is_empty();
         if progress {
             self.with_durable(Durable::freeze_channels);
             self.residence.remove_sets(&mut self.effects);

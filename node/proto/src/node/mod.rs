@@ -60,6 +60,7 @@ mod producers;
 mod reconcile;
 mod replies;
 mod residence;
+pub mod retypes;
 mod scans;
 #[cfg(test)]
 mod tests;

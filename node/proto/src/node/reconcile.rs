@@ -29,7 +29,8 @@ impl NodeProto {
     /// Takes the next step of one shard towards what the view says.
     pub(super) fn reconcile(&mut self, shard: ShardId) {
         let (is_migrating, is_recovering) = (self.migrations.controls(shard), self.durable.is_recovering(shard.set));
-        if let Some(slot) = self.residence.reconcile(shard, is_migrating, is_recovering, &mut self.effects) {
+        let must_wait = is_recovering || self.durable.awaits_type(shard.set);
+        if let Some(slot) = self.residence.reconcile(shard, is_migrating, must_wait, &mut self.effects) {
             self.send_back(slot);
         }
     }
@@ -117,7 +118,9 @@ impl NodeProto {
     /// Shards that the view has here and that no device could take, until they are placed elsewhere.
     #[must_use]
     pub fn shards_failed(&self) -> usize {
-        self.residence.shards_failed(|shard| self.migrations.controls(shard) || self.durable.is_recovering(shard.set))
+        self.residence.shards_failed(|shard| {
+            self.migrations.controls(shard) || self.durable.is_recovering(shard.set) || self.is_retyping(shard.set)
+        })
     }
 
     /// Shards that live here and to which actors of their own device send through the agent.

@@ -23,7 +23,14 @@ fn record(key: u64, ms: u64, how: u16) -> Vec<u8> {
 }
 
 fn batch(set: &str, keep_ms: u64, records: Vec<u8>) -> SpanBatch {
-    let sets = vec![SpanSet { set: 3, tag: 4, name: set.into(), ty: None, tables: vec!["rules".into()] }];
+    let sets = vec![SpanSet {
+        set: 3,
+        tag: 4,
+        name: set.into(),
+        ty: None,
+        tables: vec!["rules".into()],
+        versions: Vec::new(),
+    }];
     SpanBatch { node: "n1".into(), sets, keep_ms, records, ..SpanBatch::default() }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod actors;
 mod keys;
+pub mod packages;
 pub mod producers;
 pub mod store;
 pub mod tables;

@@ -15,6 +15,7 @@ use ringfleet_store::Store;
 
 use super::actors::{Audit, Deposit, Totals};
 use super::keys::Namer;
+use super::packages::Counter;
 use super::producers::Feeder;
 use super::tables::Prober;
 use super::topics::Follower;
@@ -82,9 +83,10 @@ impl Depositor {
         let index = self.keys.start / KEYS;
         let shipper = Shipper { cluster: &self.cluster, env: &self.env, session: &self.session, index };
         let follower = Follower { cluster: &self.cluster, env: &self.env, session: &self.session, index };
+        let counter = Counter { cluster: &self.cluster, env: &self.env, session: &self.session, index };
         let extras = async { tokio::join!(namer.name_all(), prober.probe_all(), shipper.ship_all()) };
-        let extras = async { tokio::join!(extras, feeding).0 };
-        let ((told, asked, ()), (named, probed, shipped), followed) =
+        let extras = async { tokio::join!(extras, feeding, counter.count_all()) };
+        let ((told, asked, ()), ((named, probed, shipped), (), counted), followed) =
             tokio::join!(deposits, extras, follower.follow_all());
         let audits = async {
             let followed = followed?;
@@ -92,6 +94,7 @@ impl Depositor {
             follower.audit(followed).await?;
             prober.audit(&probed?).await?;
             shipper.audit(shipped?).await?;
+            counter.audit(counted?).await?;
             namer.audit(&named?).await
         };
         if let Err(violation) = audits.await {

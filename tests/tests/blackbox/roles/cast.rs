@@ -216,6 +216,7 @@ impl<'a> Cast<'a> {
                 | AdminReply::Tables(_)
                 | AdminReply::Topics(_)
                 | AdminReply::Security(_)
+                | AdminReply::Packages(_)
                 | AdminReply::Connectors(_) => {
                     return Ok(Outcome::Accepted);
                 }

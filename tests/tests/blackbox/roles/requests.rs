@@ -42,6 +42,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
                 force: false,
                 key_types: false,
                 tables: None,
+                packages: None,
                 topics: None,
                 security: None,
                 connectors: None,
@@ -70,6 +71,7 @@ pub fn requests(verb: Verb, about: &Targets) -> Result<Vec<Vec<u8>>> {
             have_topics: None,
             have_borders: None,
             have_provenance: Vec::new(),
+            have_packages: None,
             rules: 0,
         }),
         Verb::ReportReleased => {

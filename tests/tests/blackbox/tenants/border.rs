@@ -24,6 +24,7 @@ const CANARIES: [&str; 3] = ["secret", "424242", "risk"];
 /// How the product says that there is no such thing, or that a name is another tenant's.
 const UNKNOWN: &[&str] = &[
     "no such set",
+    "no such type",
     "is not of tenant",
     "no version yet",
     "no set",
@@ -180,6 +181,7 @@ fn write_files(cluster: &TestCluster) -> Result<()> {
     ] {
         fs::write(cluster.local.folder().join(name), text)?;
     }
+    fs::write(cluster.local.folder().join("till.rfpk"), ringfleet_tests::uploads::package(1)?)?;
     write_tokens(cluster)
 }
 

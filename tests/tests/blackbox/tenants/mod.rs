@@ -5,6 +5,7 @@ mod handlers;
 mod identity;
 mod limits;
 mod model;
+mod packages;
 mod rights;
 mod sinks;
 

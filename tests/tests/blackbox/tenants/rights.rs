@@ -91,6 +91,7 @@ async fn furnish(cluster: &TestCluster, shop: &User<'_>, risk: &User<'_>) -> Res
     ] {
         fs::write(cluster.local.folder().join(name), text)?;
     }
+    fs::write(cluster.local.folder().join("till.rfpk"), ringfleet_tests::uploads::package(1)?)?;
     let mut explained = durable.clone();
     explained["provenance"] = "1h".into();
     let own = [

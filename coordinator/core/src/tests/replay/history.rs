@@ -2,6 +2,8 @@
 //!
 //! Any change to what is drawn here changes the recorded digests.
 
+mod packages;
+
 use super::Replica;
 use crate::groups::{GroupCommand, Scheduler};
 use crate::placement::{Balancer, PlacementCommand};
@@ -110,6 +112,8 @@ const ACTIONS: &[Action] = &[
     (2, Rules::V4, History::replace_tenant),
     (3, Rules::V4, History::do_job),
     (1, Rules::V4, History::import),
+    (3, Rules::V4, History::request_package),
+    (6, Rules::V4, History::load_packages),
 ];
 
 impl History {

@@ -1,6 +1,7 @@
 //! What the recorded histories must cover. A new kind of command does not compile until it is listed here.
 
 use crate::groups::GroupCommand as G;
+use crate::packages::PackageCommand as K;
 use crate::placement::PlacementCommand as P;
 use crate::tables::TableCommand as T;
 use crate::{ClusterState, CommandBody as C, SecurityCommand as S};
@@ -87,6 +88,8 @@ commands![
     C::Topic(TopicVerb::Commit { .. }),
     C::Topic(TopicVerb::Forget { .. }),
     C::Topic(TopicVerb::Restore { .. }),
+    C::Package(K::Requested(_)),
+    C::Package(K::Reported { .. }),
     C::Upkeep(_),
     C::Import(_),
     C::Security(S::Started),
@@ -117,6 +120,8 @@ const SITUATIONS: &[Situation] = &[
     }),
     ("a group in another store", |state| state.group_views().iter().any(|group| group.store == "b")),
     ("a finished switch of a table", |state| state.table_infos(None).iter().any(|table| table.finished > 0)),
+    ("a second version of an uploaded type", |state| state.uploaded_types(None).iter().any(|ty| ty.version > 1)),
+    ("a set of an uploaded type", |state| state.uploaded_types(None).iter().any(|ty| !ty.sets.is_empty())),
     ("a pinned table", |state| state.table_infos(None).iter().any(|table| !table.pinned.is_empty())),
     ("a topic with messages", |state| state.topic_infos().iter().any(|topic| topic.end > 0)),
     ("a restored topic", |state| state.topic_infos().iter().any(|topic| !topic.restored_from.is_empty())),

@@ -1,16 +1,17 @@
 //! `ringfleet check`: compiles actor types for GPUs, without one, and reports what they need.
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use clap::Args;
-use ringfleet_actor::TypeDescriptor;
 use ringfleet_gpu::cuda::CudaError;
 use ringfleet_gpu::cuda::compile::{Resources, measure, nvrtc_version};
 use ringfleet_kernels::DeviceType;
 
+use crate::app::App;
 use crate::device_code::{Selection, Target};
 use crate::error::{CtlError, CtlResult};
-use crate::out::{self, Format};
+use crate::out;
 
 mod report;
 
@@ -37,8 +38,8 @@ pub struct CheckArgs {
 type Job<'a> = (Option<&'a DeviceType>, Target);
 
 /// Compiles the types and prints the report.
-pub fn run(linked: &[&'static TypeDescriptor], format: Format, args: &CheckArgs) -> CtlResult {
-    let (types, targets) = (args.selection.types(linked)?, args.selection.targets());
+pub async fn run(app: &App, args: &CheckArgs) -> CtlResult {
+    let (types, targets) = (args.selection.types(&app.types, &uploaded(app, args).await)?, args.selection.targets());
     let (major, minor) = nvrtc_version().map_err(|error| no_compiler(ATTEMPT, error))?;
     let subjects = types.iter().map(Some).chain(args.kernel.then_some(None));
     let jobs: Vec<Job<'_>> = subjects.flat_map(|ty| targets.iter().map(move |target| (ty, *target))).collect();
@@ -47,11 +48,28 @@ pub fn run(linked: &[&'static TypeDescriptor], format: Format, args: &CheckArgs)
         let rows = if ty.is_some() { &mut report.types } else { &mut report.kernels };
         rows.push(Row::new(ty, target, &resources?));
     }
-    out::print(format, &report, Report::text)?;
+    out::print(app.global.output, &report, Report::text)?;
     match report.warnings().count() {
         count @ 1.. if args.deny_warnings => Err(CtlError::failed(ATTEMPT, format!("warnings: {count}"))),
         _ => Ok(()),
     }
+}
+
+/// The current packages of the selected types that only the cluster has.
+async fn uploaded(app: &App, args: &CheckArgs) -> BTreeMap<String, Vec<u8>> {
+    let mut packages = BTreeMap::new();
+    for name in args.selection.unknown(&app.types) {
+        let Ok(cluster) = app.cluster() else { break };
+        match super::uploads::current(&cluster, name).await {
+            Ok(Some((version, package))) => {
+                out::say(format_args!("{name} is uploaded, and at version {version}"));
+                packages.insert(name.clone(), package.to_bytes());
+            }
+            Ok(None) => {}
+            Err(error) => out::say(format_args!("warning: {error}")),
+        }
+    }
+    packages
 }
 
 fn compile((ty, target): Job<'_>, types: &[DeviceType]) -> CtlResult<Resources> {
@@ -67,8 +85,8 @@ fn compile((ty, target): Job<'_>, types: &[DeviceType]) -> CtlResult<Resources> 
 
 pub(crate) fn no_compiler(attempt: &str, error: CudaError) -> CtlError {
     let CudaError::Missing { .. } = error else { return CtlError::failed(attempt, error) };
-    let cause = "NVRTC (libnvrtc.so.13) was not found; install the CUDA 13 toolkit, or run \
-                 `pip install 'nvidia-cuda-nvrtc==13.*'` and add its nvidia/cu13/lib folder to LD_LIBRARY_PATH";
+    let cause = "NVRTC (libnvrtc.so.13) was not found; install the CUDA 13 toolkit, or the wheel's extra `ringfleet[cuda]`, \
+                 or run `pip install 'nvidia-cuda-nvrtc==13.*'` and add its nvidia/cu13/lib folder to LD_LIBRARY_PATH";
     CtlError::failed(attempt, cause)
 }
 

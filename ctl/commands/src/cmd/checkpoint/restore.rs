@@ -34,6 +34,9 @@ pub struct RestoreArgs {
     /// Use the cluster's current versions of shared tables, and not the checkpoint's.
     #[arg(long)]
     current_tables: bool,
+    /// Use the cluster's current versions of uploaded actor types, and not the checkpoint's.
+    #[arg(long)]
+    current_types: bool,
     #[command(flatten)]
     security: SecurityArgs,
     #[command(flatten)]
@@ -76,6 +79,7 @@ pub(super) async fn run(app: &App, args: &RestoreArgs) -> CtlResult {
     }
     // Before any of its data can be read, and before tables need their tenants.
     security::restore(app, &cluster, (&store, &args.store), (&attempt, &manifest), &args.security).await?;
+    crate::cmd::uploads::restore(app, &cluster, &attempt, &manifest.packages, args.current_types).await?;
     if !args.current_tables {
         super::tables::restore(app, &cluster.client, &store, &attempt, &manifest.tables).await?;
     }

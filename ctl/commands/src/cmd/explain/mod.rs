@@ -218,7 +218,9 @@ impl Explanation {
             if number > 1 || self.input.is_none() {
                 let _ = writeln!(text, "  message   {}", text::message(&span.message));
             }
-            let _ = writeln!(text, "  code      {} {:#018x} on {}", span.actor_type, span.code_hash, text::place(span));
+            let version = span.version.map(|it| format!(" version {it}")).unwrap_or_default();
+            let (name, hash) = (&span.actor_type, span.code_hash);
+            let _ = writeln!(text, "  code      {name}{version} {hash:#018x} on {}", text::place(span));
             let tables = Vec::from_iter(span.tables.iter().map(|(name, version)| format!("{name} version {version}")));
             if !tables.is_empty() {
                 let _ = writeln!(text, "  tables    {}", tables.join(", "));

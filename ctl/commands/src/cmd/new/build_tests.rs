@@ -67,6 +67,16 @@ fn a_new_crate_compiles_a_node_and_no_samples_or_benchmarks() {
     assert!(SAMPLES.iter().all(|name| stock.contains(*name)), "contrast: the stock binary has them all");
 }
 
+#[test]
+fn the_crate_of_a_package_compiles_neither_a_node_nor_a_compiler() {
+    let home = tempfile::tempdir().unwrap();
+    let args = NewArgs { name: home.path().join("app"), from: None, template: Template::Package };
+    run(&args, &workspace()).unwrap();
+    let packages = compiled(&args.name, "app");
+    let ours = Vec::from_iter(packages.iter().filter(|name| name.contains("ringfleet") || name.contains("cranelift")));
+    assert_eq!(ours, ["ringfleet-abi", "ringfleet-actor", "ringfleet-ir", "ringfleet-macros"]);
+}
+
 /// Cargo warns of an override for a package that is not in the lock file. That has the packages of every feature.
 #[test]
 fn a_new_crate_has_the_release_profile_of_the_workspace_and_no_unused_override() {

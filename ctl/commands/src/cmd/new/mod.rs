@@ -75,6 +75,7 @@ fn write(folder: &Path, name: &str, template: Template, source: &Source, built_f
             .replace("{{profile}}", PROFILE)
             .replace("{{name}}", name)
             .replace("{{crate}}", &name.replace('-', "_"))
+            .replace("{{actor_source}}", &source.actor_dependency())
             .replace("{{source}}", &source.dependency());
         let path = folder.join(path);
         fs::create_dir_all(path.parent().unwrap_or(folder))?;

@@ -72,17 +72,28 @@ impl Source {
 
     /// The keys of the dependency's inline table.
     pub(crate) fn dependency(&self) -> String {
+        match self {
+            Self::WholeCrate(_) => format!("{}, default-features = false", self.place()),
+            _ => format!("package = \"ringfleet-sdk\", {}, features = [\"node\"]", self.place()),
+        }
+    }
+
+    /// The same for `ringfleet-actor`. An unpacked package does not contain it, and takes it from the registry.
+    pub(crate) fn actor_dependency(&self) -> String {
+        let (Self::Path(path) | Self::WholeCrate(path)) = self else { return self.place() };
+        let folder = path.ancestors().take(3).map(|it| it.join("kernels/actor")).find(|it| it.is_dir());
+        folder.map_or_else(|| Self::Version(env!("CARGO_PKG_VERSION").to_owned()), Self::Path).place()
+    }
+
+    fn place(&self) -> String {
         // A JSON string is also a TOML string.
         let quoted = |text: &str| Value::from(text).to_string();
-        let path_to = |path: &Path| format!("path = {}", quoted(&path.to_string_lossy()));
-        let place = match self {
-            Self::WholeCrate(path) => return format!("{}, default-features = false", path_to(path)),
-            Self::Path(path) => path_to(path),
+        match self {
+            Self::Path(path) | Self::WholeCrate(path) => format!("path = {}", quoted(&path.to_string_lossy())),
             Self::Git { url, revision: None } => format!("git = {}", quoted(url)),
             Self::Git { url, revision: Some(revision) } => format!("git = {}, rev = {}", quoted(url), quoted(revision)),
             Self::Version(version) => format!("version = {}", quoted(version)),
-        };
-        format!("package = \"ringfleet-sdk\", {place}, features = [\"node\"]")
+        }
     }
 
     /// Ringfleet's `Cargo.lock`, if this machine has it.

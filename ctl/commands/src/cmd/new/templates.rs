@@ -14,6 +14,8 @@ pub(super) enum Template {
     Simulation,
     /// Payments from Kafka, and alerts back to it, exactly once.
     Kafka,
+    /// One small actor for `actor put`. It builds no node.
+    Package,
 }
 
 /// Paths in the new crate with their texts: those of every template, then those in the folder of this one.
@@ -39,6 +41,14 @@ impl Template {
             Self::Scoring => files!("scoring", "model.json", "train.py"),
             Self::Simulation => files!("simulation"),
             Self::Kafka => files!("kafka", "connectors.yaml"),
+            Self::Package => &[
+                ("Cargo.toml", include_str!("template/package/Cargo.toml.in")),
+                ("src/main.rs", include_str!("template/package/main.rs.in")),
+                (".gitignore", "/target\n*.rfpk\n"),
+                ("README.md", include_str!("template/package/README.md.in")),
+                ("sets.yaml", include_str!("template/package/sets.yaml.in")),
+                ("src/lib.rs", include_str!("template/package/lib.rs.in")),
+            ],
         }
     }
 
@@ -49,6 +59,7 @@ impl Template {
             Self::Scoring => "Card",
             Self::Simulation => "Cell",
             Self::Kafka => "Account",
+            Self::Package => "Tally",
         }
     }
 

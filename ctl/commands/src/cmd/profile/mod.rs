@@ -3,6 +3,7 @@
 mod table;
 mod times;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
@@ -41,6 +42,19 @@ struct Report {
     totals: Vec<Total>,
     devices: Vec<Device>,
     missing_nodes: Vec<String>,
+    /// The versions that each uploaded type ran at the start and at the end.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    versions: BTreeMap<String, [u32; 2]>,
+}
+
+impl Report {
+    fn text(&self) -> String {
+        let versions = self.versions.iter().map(|(name, [first, last])| match first {
+            _ if first == last => format!("{name} ran version {last}\n"),
+            _ => format!("{name} changed from version {first} to {last}; its rows cover both\n"),
+        });
+        table::render(&self.totals) + &String::from_iter(versions)
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -82,6 +96,7 @@ pub async fn run(app: &App, args: &ProfileArgs) -> CtlResult {
             "a profile covers all tenants, so it is for the cluster's administrators",
         ));
     }
+    let uploaded = super::uploads::all(&cluster).await?;
     let before = read_all(&cluster, &nodes).await;
     if before.iter().any(Result::is_ok) {
         app.env.sleep(args.duration).await;
@@ -100,8 +115,14 @@ pub async fn run(app: &App, args: &ProfileArgs) -> CtlResult {
     if let Some((_, error)) = failure {
         return Err(error);
     }
-    let report = report(&windows, missing.into_iter().map(|(name, _)| name).collect());
-    out::print(app.global.output, &report, |report| table::render(&report.totals))
+    let mut report = report(&windows, missing.into_iter().map(|(name, _)| name).collect());
+    if !uploaded.is_empty() {
+        for ty in super::uploads::all(&app.cluster()?).await?.into_iter().filter(|ty| !ty.sets.is_empty()) {
+            let first = uploaded.iter().find(|it| it.name == ty.name).map_or(ty.version, |it| it.version);
+            report.versions.insert(ty.name, [first, ty.version]);
+        }
+    }
+    out::print(app.global.output, &report, Report::text)
 }
 
 async fn read_all(cluster: &Cluster, nodes: &[NodeInfo]) -> Vec<CtlResult<Metrics>> {
@@ -142,6 +163,7 @@ fn report(windows: &[(&String, u32, Reading)], missing_nodes: Vec<String>) -> Re
         totals: [Kind::Gpu, Kind::Cpu].into_iter().filter_map(total).collect(),
         devices: windows.iter().map(device).collect(),
         missing_nodes,
+        versions: BTreeMap::new(),
     }
 }
 

@@ -15,6 +15,7 @@ mod provenance;
 mod published;
 mod recovery;
 mod replies;
+mod retype;
 mod shadow;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -28,6 +29,8 @@ use self::provenance::Provenance;
 use self::published::{Outbox, Publishing};
 use self::recovery::Recovery;
 use self::replies::Unclaimed;
+pub use self::retype::Captured;
+use self::retype::Retype;
 use self::shadow::Shadow;
 use super::acks::answer_busy;
 use super::effects::Effects;
@@ -196,6 +199,9 @@ pub(super) struct Durable {
     /// By set id; shorter if the last sets are volatile.
     sets: Vec<SetRole>,
     paused: BTreeMap<ShardId, Paused>,
+    /// The sets, durable or not, that are paused for another version of their type.
+    retypes: BTreeMap<SetId, Retype>,
+    captured: VecDeque<Captured>,
     /// Whether a cut tries a shadow first.
     uses_shadows: bool,
     shadows: Vec<Shadow>,
@@ -275,7 +281,7 @@ impl Durable {
     /// Begins a round of steps, in which each wait sets its deadline again. Returns false if there is nothing to advance.
     pub fn begin_round(&mut self) -> bool {
         self.wake_ns = None;
-        !(self.groups.is_empty() && self.paused.is_empty() && self.shadows.is_empty())
+        !(self.groups.is_empty() && self.paused.is_empty() && self.shadows.is_empty() && self.retypes.is_empty())
     }
 
     /// Adopts the groups of a view. Runs before any message is sent or accepted under that view, which makes cuts consistent.
@@ -374,6 +380,8 @@ impl Durable {
 
     fn next_phase(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
         match group.phase {
+            // A set that is paused for its type goes on first.
+            Phase::Running if group.view.sets.iter().any(|&set| self.is_retyping(SetId(set))) => None,
             Phase::Running => group.cut.is_some().then_some(Phase::Waiting),
             Phase::Waiting
             | Phase::Settling(_)
@@ -459,6 +467,7 @@ impl Durable {
         let lost = self.in_custody();
         self.groups.iter_mut().for_each(|group| group.journal = Journal::default());
         self.paused.clear();
+        self.retypes.clear();
         self.shadows.clear();
         lost
     }

@@ -30,6 +30,10 @@ pub(super) enum Step {
     Copying,
     /// Its actors are in the image and on the device.
     Copied,
+    /// Its actors are in the image, and the device frees its memory for a change of its type.
+    Releasing,
+    Released,
+    Reassigning,
 }
 
 /// A resident shard that takes no messages from rings or channels.
@@ -118,8 +122,12 @@ impl Durable {
 
     /// Takes the image of a drained shard.
     pub(super) fn capture_paused(&mut self, shard: ShardId, cx: &mut Context<'_>) {
+        let can_copy = cx.residence.resident(shard).is_some_and(|(_, resident)| self.can_copy(&resident, cx));
+        self.take_image(shard, can_copy, cx);
+    }
+
+    pub(super) fn take_image(&mut self, shard: ShardId, can_copy: bool, cx: &mut Context<'_>) {
         let Some((_, resident)) = cx.residence.resident(shard) else { return };
-        let can_copy = self.can_copy(&resident, cx);
         let Some(paused) = self.paused.get_mut(&shard) else { return };
         let epoch = resident.device_epoch;
         let (step, control) = if can_copy {
@@ -133,8 +141,15 @@ impl Durable {
 
     /// Restores the group's images, and retries those that a device refuses. Returns whether none is left.
     pub(super) fn restore_paused(&mut self, group: &mut Group, cx: &mut Context<'_>) -> bool {
+        let (is_done, problem) = self.restore_shards(&group.shards, cx);
+        self.jobs.extend(group.set_problem(problem));
+        is_done
+    }
+
+    /// Also returns why a device refuses.
+    pub(super) fn restore_shards(&mut self, shards: &[ShardId], cx: &mut Context<'_>) -> (bool, Option<String>) {
         let (mut is_done, mut refused) = (true, None);
-        for &shard in &group.shards {
+        for &shard in shards {
             let is_on_device = |paused: &Paused| matches!(paused.step, Step::Filled | Step::Copied);
             let Some(paused) = self.paused.get(&shard).filter(|paused| !is_on_device(paused)) else {
                 continue;
@@ -158,8 +173,7 @@ impl Durable {
                 _ => problem,
             }
         });
-        self.jobs.extend(group.set_problem(problem));
-        is_done
+        (is_done, problem)
     }
 
     /// Puts a paused shard back into service.
@@ -223,6 +237,7 @@ impl Durable {
         let (Status::Assigned { shard, epoch, .. }
         | Status::AssignFailed { shard, epoch }
         | Status::Restored { shard, epoch }
+        | Status::Released { shard, epoch }
         | Status::TransferFailed { shard, epoch, .. }) = status
         else {
             return false;
@@ -233,7 +248,9 @@ impl Durable {
         };
         match (paused.step, status) {
             (Step::Assigning, Status::Assigned { .. }) => paused.step = Step::Filled,
-            (Step::Assigning, Status::AssignFailed { .. }) => {
+            (Step::Releasing, Status::Released { .. }) => paused.step = Step::Released,
+            (Step::Reassigning, Status::Assigned { .. }) => paused.step = Step::Emptied,
+            (Step::Assigning | Step::Reassigning, Status::AssignFailed { .. }) => {
                 let device = DeviceIndex(resident.member as u16);
                 cx.effects.push(Action::AssignFailed { device, shard, epoch: resident.epoch });
                 cx.residence.drop_resident(slot, resident);

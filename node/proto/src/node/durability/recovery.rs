@@ -134,7 +134,8 @@ impl Durable {
             return Some(Phase::Restoring);
         }
         let is_any_left = cx.residence.residents().any(|resident| sets.contains(&resident.shard.set.0))
-            || group.shards.iter().any(|&shard| cx.migrations.controls(shard));
+            || group.shards.iter().any(|&shard| cx.migrations.controls(shard))
+            || sets.iter().any(|&set| self.is_retyping(SetId(set)));
         if is_any_left {
             return None;
         }

@@ -1,5 +1,6 @@
 //! The node's copy of the view's sets and placement, and which sets each device knows (C1).
 
+use ringfleet_abi::control::TYPE_SLOT;
 use ringfleet_abi::{Border, Control, DeviceIndex, Envelope, KeySpace, RouteTarget, SetId, ShardId};
 
 use super::{Placed, Residence};
@@ -144,9 +145,16 @@ impl Residence {
         }
     }
 
+    /// Forgets what is bound to a set whose next type may read other tables.
+    pub fn unbind_tables(&mut self, set: SetId) {
+        self.tables.retain(|(bound, _), _| *bound != set);
+    }
+
     /// Repeats a device's bindings of one set, or of all.
     pub fn tell_tables(&self, device: DeviceIndex, only: Option<SetId>, effects: &mut Effects) {
-        for (&(set, slot), &table) in &self.tables {
+        // A device binds no table to a set without a type.
+        let (types, tables): (Vec<_>, Vec<_>) = self.tables.iter().partition(|((_, slot), _)| *slot == TYPE_SLOT);
+        for (&(set, slot), &table) in types.into_iter().chain(tables) {
             if only.map_or_else(|| self.devices[usize::from(device.0)].knows(set), |only| only == set) {
                 self.submit(device, Control::BindTable { set, slot, table }, effects);
             }

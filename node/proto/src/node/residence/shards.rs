@@ -100,6 +100,23 @@ impl Residence {
         self.submit(device, Control::Assign { shard, epoch: device_epoch, worker }, effects);
     }
 
+    /// Assigns a paused shard that its device has released to the same worker.
+    pub fn assign_again(&mut self, shard: ShardId, effects: &mut Effects) {
+        let Some((slot, resident)) = self.resident(shard) else { return };
+        self.reserve_device_epoch(shard, resident.device_epoch);
+        let epoch = self.next_device_epoch(shard, resident.device_epoch);
+        self.residents[slot as usize] = Some(Resident { device_epoch: epoch, ..resident });
+        self.submit(resident.device, Control::Assign { shard, epoch, worker: resident.worker }, effects);
+    }
+
+    /// The shards of a set that the view has on this node.
+    pub fn own_shards(&self, set: ringfleet_abi::SetId) -> Vec<ShardId> {
+        let is_own =
+            |shard: &ShardId| self.placed(*shard).is_some_and(|it| it.resident && it.incarnation == self.incarnation);
+        let shards = 0..self.set(set).map_or(0, |it| it.shards);
+        shards.map(|index| ShardId::new(set, ringfleet_abi::ShardIndex(index))).filter(is_own).collect()
+    }
+
     /// The epoch under which a device gets a shard. Devices accept each epoch once, and aborted migrations use some up.
     fn next_device_epoch(&mut self, shard: ShardId, epoch: Epoch) -> Epoch {
         let Some(last) = self.device_epochs.get_mut(&shard) else { return epoch };

@@ -1,0 +1,77 @@
+//! The records and queries about uploaded types.
+
+use super::ClusterState;
+use crate::command::Outcome;
+use crate::packages::{Context, PackageCommand, Packages};
+use crate::placement::Placement;
+use ringfleet_control::Refusal;
+use ringfleet_control::packages::{PackageBytes, PackageReport, PackageViews, UploadedType};
+
+impl ClusterState {
+    fn with_packages<T>(&mut self, index: u64, call: impl FnOnce(&mut Packages, &mut Context<'_>) -> T) -> T {
+        let Self { rules, changes, placement, groups, tables, security, .. } = self;
+        let mut cx = Context { index, rules: *rules, changes, placement, groups, tables, tenants: security.tenants() };
+        call(&mut self.packages, &mut cx)
+    }
+
+    pub(super) fn execute_package(&mut self, index: u64, command: &PackageCommand) -> Result<Outcome, Refusal> {
+        match command {
+            PackageCommand::Requested(verb) => {
+                self.with_packages(index, |packages, cx| packages.requested(verb, cx))?;
+                Ok(Outcome::Requested { index })
+            }
+            PackageCommand::Reported { incarnation, reports } => {
+                self.packages.reported(*incarnation, reports, &self.placement);
+                Ok(Outcome::Done)
+            }
+        }
+    }
+
+    pub(super) fn advance_packages(&mut self, index: u64) {
+        if self.with_packages(index, Packages::advance) {
+            self.placement.capacity_added(index);
+            self.with_placement(index, Placement::place_pending);
+            // A shard that was placed may begin a recovery again, or end a conversion.
+            self.with_groups(index, crate::groups::Groups::fence);
+            self.with_packages(index, Packages::advance);
+        }
+    }
+
+    /// All uploaded types, or the one with this name.
+    #[must_use]
+    pub fn uploaded_types(&self, only: Option<&str>) -> Vec<UploadedType> {
+        self.packages.infos(only, &self.placement, &self.groups)
+    }
+
+    /// Whether a tenant may see and use an actor type.
+    #[must_use]
+    pub fn is_type_for(&self, name: &str, tenant: &str) -> bool {
+        self.packages.is_for(name, tenant)
+    }
+
+    /// What nodes are to hold, if that is newer than the version at hand.
+    #[must_use]
+    pub fn package_views(&self, have: u64) -> Option<PackageViews> {
+        self.packages.views(have)
+    }
+
+    /// The package with this digest.
+    #[must_use]
+    pub fn package(&self, digest: &str) -> Option<PackageBytes> {
+        self.packages.with_digest(digest)
+    }
+
+    /// The package of a retained version.
+    ///
+    /// # Errors
+    /// There is no such type or version.
+    pub fn retained_package(&self, name: &str, version: u32) -> Result<PackageBytes, Refusal> {
+        self.packages.retained(name, version)
+    }
+
+    /// Whether a node's report would change the state.
+    #[must_use]
+    pub fn is_package_news(&self, incarnation: u64, report: &PackageReport) -> bool {
+        self.packages.is_news(incarnation, report)
+    }
+}

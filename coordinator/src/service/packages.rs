@@ -1,0 +1,62 @@
+//! Requests about uploaded actor types.
+
+use super::node::odd;
+use super::{Caller, Operation, Service};
+use ringfleet_control::packages::{PACKAGE_BYTES_MAX, PackageAnswer, PackageReport, PackageVerb};
+use ringfleet_control::{Failure, NodeAnswer, Refusal, RefusalCode};
+use ringfleet_coordinator_core::packages::PackageCommand;
+use ringfleet_coordinator_core::{Command, CommandBody, Outcome};
+use ringfleet_env::Instant;
+
+impl Service {
+    pub(super) async fn package_request(
+        &self,
+        operation: &Operation,
+        mut verb: PackageVerb,
+        deadline: Instant,
+    ) -> Result<PackageAnswer, Failure> {
+        match &mut verb {
+            PackageVerb::List { name } => {
+                self.confirm(deadline, "packages").await?;
+                return Ok(PackageAnswer::Types(self.group.published().state().uploaded_types(name.as_deref())));
+            }
+            PackageVerb::Fetch { name, version } => {
+                self.confirm(deadline, "packages").await?;
+                return Ok(PackageAnswer::Package(self.group.published().state().retained_package(name, *version)?));
+            }
+            PackageVerb::Put { package, .. } if package.0.len() > PACKAGE_BYTES_MAX => {
+                let message = format!("the package has {} bytes; the limit is {PACKAGE_BYTES_MAX}", package.0.len());
+                return Err(Refusal::new(RefusalCode::LimitExceeded, message).into());
+            }
+            PackageVerb::Put { version, package, .. } => {
+                (version.version, version.digest, version.bytes) = (0, package.digest(), package.0.len() as u64);
+            }
+            PackageVerb::Rollback { .. } | PackageVerb::Delete { .. } => {}
+        }
+        match self.propose(operation.command(CommandBody::Package(PackageCommand::Requested(verb))), deadline).await? {
+            Outcome::Requested { index } => Ok(PackageAnswer::Accepted(index)),
+            other => Err(odd(&other)),
+        }
+    }
+
+    /// Takes a node's reports, and answers with the package that it asks for.
+    pub(super) async fn packages_reported(
+        &self,
+        caller: &Caller,
+        incarnation: u64,
+        (mut reports, wanted): (Vec<PackageReport>, Option<String>),
+        deadline: Instant,
+    ) -> Result<NodeAnswer, Failure> {
+        self.confirm(deadline, "packages").await?;
+        self.own(caller, incarnation)?;
+        reports.retain(|report| self.group.published().state().is_package_news(incarnation, report));
+        if !reports.is_empty() {
+            self.propose(
+                Command::plain(CommandBody::Package(PackageCommand::Reported { incarnation, reports })),
+                deadline,
+            )
+            .await?;
+        }
+        Ok(NodeAnswer::Package(wanted.and_then(|digest| self.group.published().state().package(&digest))))
+    }
+}

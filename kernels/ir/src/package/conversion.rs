@@ -1,0 +1,216 @@
+//! Carries a value over to another layout, field by field and without loss.
+
+use crate::bounded::stored_len;
+use crate::program::{Op, Program, Type, TypeId};
+use crate::scalar::{self, Outcome, Scalar};
+use crate::ty::{Float, Int};
+
+/// Writes what the new layout takes of an old value. The rest of the new value stays as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Conversion(Vec<(usize, usize, Step)>);
+
+/// What happens between two offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Step {
+    Copy(usize),
+    /// Each type with its bytes.
+    Widen((Scalar, usize), (Scalar, usize)),
+    /// The bytes of both enums, and the new number of each old one.
+    Variant([usize; 2], Vec<(u32, u32)>),
+    /// The bytes of an old and a new element.
+    Array {
+        len: usize,
+        strides: [usize; 2],
+        each: Conversion,
+    },
+    /// Also where the elements begin, and the bytes of the new vector.
+    Vector {
+        capacity: usize,
+        heads: [usize; 2],
+        strides: [usize; 2],
+        bytes: usize,
+        each: Conversion,
+    },
+}
+
+/// Something that is not copied as it is. Each has the path of its field.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Difference {
+    Added(String),
+    /// With both types.
+    Widened(String, String, String),
+    /// With the cause.
+    Lost(String, String),
+}
+
+/// The programs of two versions.
+#[derive(Clone, Copy)]
+pub(super) struct Between<'a>(pub &'a Program, pub &'a Program);
+
+/// The named fields of a struct, each with its offset and type.
+pub(super) fn fields(program: &Program, ty: TypeId) -> Vec<(&str, usize, TypeId)> {
+    let Type::Struct { fields, .. } = &program.types[ty as usize] else { return Vec::new() };
+    let mut end = 0;
+    let placed = fields.iter().map(|field| {
+        let offset = end;
+        end += program.bytes(field.ty);
+        (field.name.as_str(), offset, field.ty)
+    });
+    placed.filter(|(name, ..)| !name.is_empty()).collect()
+}
+
+/// A plain type as Rust spells it. `in_full` adds the fields and variants, so that equal texts mean equal layouts.
+pub(super) fn spell(program: &Program, ty: TypeId, in_full: bool) -> String {
+    let inner = |ty: &TypeId| spell(program, *ty, in_full);
+    match &program.types[ty as usize] {
+        Type::Int(int) => int.name().to_owned(),
+        Type::Float(float) => float.name().to_owned(),
+        Type::Array { element, len } => format!("[{}; {len}]", inner(element)),
+        Type::Bounded { capacity, is_text: true, .. } => format!("BoundedString<{capacity}>"),
+        Type::Bounded { element, capacity, .. } => format!("BoundedVec<{}, {capacity}>", inner(element)),
+        Type::Struct { name, .. } if in_full => format!("{name} {}", spell_fields(program, ty)),
+        Type::Enum { name, number, variants } if in_full => {
+            let variants = Vec::from_iter(variants.iter().map(|it| format!("{} = {}", it.name, it.value)));
+            format!("{name}: {} {{ {} }}", number.name(), variants.join(", "))
+        }
+        Type::Struct { name, .. } | Type::Enum { name, .. } => name.clone(),
+        Type::Bool | Type::Tuple(_) | Type::Option(_) => "bool".to_owned(),
+    }
+}
+
+pub(super) fn spell_fields(program: &Program, ty: TypeId) -> String {
+    let all = fields(program, ty).into_iter().map(|(name, _, ty)| format!("{name}: {}", spell(program, ty, true)));
+    format!("{{ {} }}", Vec::from_iter(all).join(", "))
+}
+
+/// Whether `new` has every value of `old`.
+fn holds(old: &Type, new: &Type) -> Option<(Scalar, Scalar)> {
+    let digits = |int: Int| int.bits() - u32::from(int.signed());
+    match (old, new) {
+        (&Type::Int(a), &Type::Int(b)) if digits(a) <= digits(b) && (b.signed() || !a.signed()) => {
+            Some((Scalar::Int(a), Scalar::Int(b)))
+        }
+        (&Type::Int(a), &Type::Float(b)) if 2 * a.bits() <= b.bits() => Some((Scalar::Int(a), Scalar::Float(b))),
+        (Type::Float(Float::F32), Type::Float(Float::F64)) => {
+            Some((Scalar::Float(Float::F32), Scalar::Float(Float::F64)))
+        }
+        _ => None,
+    }
+}
+
+impl Between<'_> {
+    /// Adds the steps from one old field to one new field, each given as its offset and type.
+    pub(super) fn carry(
+        self,
+        path: &str,
+        ((from, old), (to, new)): ((usize, TypeId), (usize, TypeId)),
+        steps: &mut Conversion,
+        differences: &mut Vec<Difference>,
+    ) {
+        let Self(before, after) = self;
+        let bytes = [before.bytes(old), after.bytes(new)];
+        if spell(before, old, true) == spell(after, new, true) {
+            return steps.0.push((from, to, Step::Copy(bytes[0])));
+        }
+        let (was, is) = (spell(before, old, false), spell(after, new, false));
+        let mut elements = |a: TypeId, b: TypeId| {
+            let mut each = Conversion::default();
+            self.carry(&format!("{path}[]"), ((0, a), (0, b)), &mut each, differences);
+            (each, [before.bytes(a), after.bytes(b)])
+        };
+        let (step, is_wider) = match (&before.types[old as usize], &after.types[new as usize]) {
+            (Type::Struct { .. }, Type::Struct { .. }) => {
+                return self.carry_fields(path, ((from, old), (to, new)), steps, differences);
+            }
+            (&Type::Array { element: a, len }, &Type::Array { element: b, len: room }) if len <= room => {
+                let (each, strides) = elements(a, b);
+                (Step::Array { len: len as usize, strides, each }, len < room)
+            }
+            (
+                &Type::Bounded { element: a, capacity, is_text },
+                &Type::Bounded { element: b, capacity: room, is_text: stays_text },
+            ) if capacity <= room && is_text == stays_text => {
+                let (each, strides) = elements(a, b);
+                let heads = [bytes[0] - strides[0] * capacity as usize, bytes[1] - strides[1] * room as usize];
+                (Step::Vector { capacity: capacity as usize, heads, strides, bytes: bytes[1], each }, capacity < room)
+            }
+            (Type::Enum { variants: old, .. }, Type::Enum { variants: new, .. }) => {
+                let number = |name: &str| new.iter().find(|it| it.name == name).map(|it| it.value);
+                if let Some(gone) = old.iter().find(|it| number(&it.name).is_none()) {
+                    let cause = format!("{is} has no variant `{}`", gone.name);
+                    return differences.push(Difference::Lost(path.to_owned(), cause));
+                }
+                (Step::Variant(bytes, old.iter().filter_map(|it| Some((it.value, number(&it.name)?))).collect()), false)
+            }
+            (a, b) => match holds(a, b) {
+                Some((a, b)) => (Step::Widen((a, bytes[0]), (b, bytes[1])), true),
+                None => return differences.push(Difference::Lost(path.to_owned(), format!("{is} cannot hold {was}"))),
+            },
+        };
+        differences.extend(is_wider.then(|| Difference::Widened(path.to_owned(), was, is)));
+        steps.0.push((from, to, step));
+    }
+
+    /// The same for two structs, whose fields are matched by name.
+    pub(super) fn carry_fields(
+        self,
+        path: &str,
+        ((from, old), (to, new)): ((usize, TypeId), (usize, TypeId)),
+        steps: &mut Conversion,
+        differences: &mut Vec<Difference>,
+    ) {
+        let (old, new) = (fields(self.0, old), fields(self.1, new));
+        let below = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
+        for &(name, offset, ty) in &new {
+            match old.iter().find(|field| field.0 == name) {
+                Some(&(_, at, was)) => {
+                    self.carry(&below(name), ((from + at, was), (to + offset, ty)), steps, differences);
+                }
+                None => differences.push(Difference::Added(below(name))),
+            }
+        }
+        let removed = old.iter().filter(|(name, ..)| new.iter().all(|field| field.0 != *name));
+        differences.extend(removed.map(|(name, ..)| Difference::Lost(below(name), "it is removed".to_owned())));
+    }
+}
+
+fn number(bytes: &[u8]) -> u128 {
+    bytes.iter().rev().fold(0, |number, byte| number << 8 | u128::from(*byte))
+}
+
+impl Conversion {
+    /// # Panics
+    /// If a slice is shorter than its layout.
+    pub fn apply(&self, old: &[u8], new: &mut [u8]) {
+        for (from, to, step) in &self.0 {
+            let (old, new) = (&old[*from..], &mut new[*to..]);
+            match step {
+                Step::Copy(bytes) => new[..*bytes].copy_from_slice(&old[..*bytes]),
+                &Step::Widen((was, taken), (is, given)) => {
+                    let bits = |op, from, bits| match scalar::apply(op, from, from, is, &[bits]) {
+                        Ok(Outcome::Bits(bits)) => bits,
+                        _ => 0,
+                    };
+                    let wide = bits(Op::Cast, was, number(&old[..taken]));
+                    let stored = if matches!(is, Scalar::Float(_)) { bits(Op::Canon, is, wide) } else { wide };
+                    new[..given].copy_from_slice(&stored.to_le_bytes()[..given]);
+                }
+                Step::Variant([taken, given], numbers) => {
+                    let found = numbers.iter().find(|(was, _)| u128::from(*was) == number(&old[..*taken]));
+                    new[..*given].copy_from_slice(&found.map_or(0, |it| it.1).to_le_bytes()[..*given]);
+                }
+                Step::Array { len, strides, each } => each.apply_to_each(*len, *strides, old, new),
+                Step::Vector { capacity, heads, strides, bytes, each } => {
+                    let len = stored_len(old).min(*capacity);
+                    new[..*bytes].fill(0);
+                    new[..2].copy_from_slice(&(len as u16).to_le_bytes());
+                    each.apply_to_each(len, *strides, &old[heads[0]..], &mut new[heads[1]..]);
+                }
+            }
+        }
+    }
+
+    fn apply_to_each(&self, len: usize, strides: [usize; 2], old: &[u8], new: &mut [u8]) {
+        (0..len).for_each(|at| self.apply(&old[at * strides[0]..], &mut new[at * strides[1]..]));
+    }
+}

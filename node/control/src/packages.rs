@@ -1,0 +1,308 @@
+//! Uploaded actor types between operators, nodes and the coordinator. See `docs/internals/packages.md`.
+//!
+//! The coordinator keeps packages in its state, and never looks into one. A switch is numbered by the log record that began it, its
+//! *ticket*, by which nodes and devices name the version.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::access::Verb;
+use super::report::TypeReport;
+use super::tables::{TableSchema, hex_digest};
+
+/// The largest package.
+pub const PACKAGE_BYTES_MAX: usize = 512 << 10;
+/// The most uploaded types in a cluster.
+pub const UPLOADED_TYPES_MAX: usize = 64;
+/// The versions of a type that are kept for a rollback.
+pub const VERSIONS_KEPT: usize = 8;
+/// The most bytes of all kept versions of all types.
+pub const PACKAGES_BYTES_MAX: usize = 64 << 20;
+
+/// The bytes of a package. Clones share them.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub struct PackageBytes(pub Arc<[u8]>);
+
+impl PackageBytes {
+    /// Their SHA-256, in hexadecimal.
+    #[must_use]
+    pub fn digest(&self) -> String {
+        hex_digest(ring::digest::digest(&ring::digest::SHA256, &self.0).as_ref())
+    }
+}
+
+impl fmt::Debug for PackageBytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.0.len())
+    }
+}
+
+impl Serialize for PackageBytes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for PackageBytes {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_byte_buf(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for PackageBytes {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("bytes")
+    }
+
+    fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Self, E> {
+        Ok(Self(bytes.into()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        std::iter::from_fn(|| items.next_element::<u8>().transpose()).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+wire! {
+    /// What an operator says about a change of version.
+    #[derive(Default)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct ChangeOptions {
+        /// Fields of the state, each old name before its new one.
+        pub renames: Vec<(String, String)>,
+        /// Whether the values of fields may be lost.
+        pub allow_drop: bool,
+        /// Holds the clients of the type's recovery groups across the switch, so that no message can replay under another version.
+        pub exact: bool,
+        /// Nodes only verify and compile it. Nothing changes.
+        pub dry_run: bool,
+        /// For a dry run: as if the type had no sets.
+        pub ignore_sets: bool,
+    }
+}
+
+wire! {
+    /// One version of an uploaded type.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct TypeVersion {
+        /// Its number, from 1.
+        pub version: u32,
+        /// The SHA-256 of its package, in hexadecimal.
+        pub digest: String,
+        /// The size of that.
+        pub bytes: u64,
+        /// What the operator said about it.
+        pub note: String,
+        /// Unix time at which it was put.
+        pub time_ms: u64,
+    }
+}
+
+wire! {
+    /// How far a switch to another version has come.
+    #[derive(Copy, PartialOrd, Ord)]
+    #[serde(rename_all = "snake_case")]
+    #[non_exhaustive]
+    pub enum TypePhase {
+        /// Every node verifies and compiles it.
+        Loading,
+        /// Durable sets take a checkpoint.
+        CheckpointBefore,
+        /// The sets are paused, and nodes convert copies of their states. Until its end the switch can fail without a trace.
+        Converting,
+        /// Workers change over.
+        Switching,
+        /// Durable sets take another checkpoint.
+        CheckpointAfter,
+    }
+}
+
+wire! {
+    /// A switch in progress.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct TypeSwitch {
+        /// The version that it leads to.
+        pub version: u32,
+        /// Its number.
+        pub ticket: u64,
+        /// How far it has come.
+        pub phase: Option<TypePhase>,
+        /// What it is waiting for.
+        pub waiting_for: Vec<String>,
+    }
+}
+
+wire! {
+    /// An uploaded type as operators see it.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct UploadedType {
+        /// Its name.
+        pub name: String,
+        /// The only tenant that may use it, if it is not for all.
+        pub tenant: Option<String>,
+        /// The version that runs; 0 before the first.
+        pub version: u32,
+        /// The retained versions, oldest first.
+        pub versions: Vec<TypeVersion>,
+        /// The names of its sets.
+        pub sets: Vec<String>,
+        /// The switch in progress.
+        pub switch: Option<TypeSwitch>,
+        /// The ticket of the last switch that has finished, and its version.
+        pub finished: (u64, u32),
+        /// The ticket of the last switch that has failed, and why.
+        pub refused: Option<(u64, String)>,
+        /// Which nodes cannot load the current version, and why. They get no shards of its sets.
+        pub problems: Vec<String>,
+    }
+}
+
+wire! {
+    /// What an operator asks about uploaded types.
+    #[allow(missing_docs, reason = "each variant describes its fields")]
+    pub enum PackageVerb {
+        /// All types, or only the one with this name.
+        List { name: Option<String> },
+        /// The package of a retained version.
+        Fetch { name: String, version: u32 },
+        /// Switches to a new version, of which the coordinator sets the number, the digest and the size. Without `tenant`, a new type is
+        /// for all, and a known one stays as it is.
+        Put { name: String, tenant: Option<String>, version: TypeVersion, package: PackageBytes, options: ChangeOptions },
+        /// Switches to a retained version; absent: the one before the current.
+        Rollback { name: String, version: Option<u32>, options: ChangeOptions },
+        /// Deletes a type that has no sets, with all its versions.
+        Delete { name: String },
+    }
+}
+
+impl PackageVerb {
+    /// The verb whose roles may ask this. Only administrators may ask more than the list.
+    #[must_use]
+    pub const fn verb(&self) -> Verb {
+        match self {
+            Self::List { .. } => Verb::Types,
+            Self::Delete { .. } => Verb::Delete,
+            _ => Verb::Apply,
+        }
+    }
+}
+
+wire! {
+    /// The answer to a [`PackageVerb`].
+    pub enum PackageAnswer {
+        /// To `List`.
+        Types(Vec<UploadedType>),
+        /// To `Fetch`.
+        Package(PackageBytes),
+        /// To any other: the ticket of the switch, or the log index of the deletion.
+        Accepted(u64),
+    }
+}
+
+wire! {
+    /// How actors come to a version.
+    #[derive(Default)]
+    pub struct Succession {
+        /// The digest of the version before it.
+        pub from: String,
+        /// What the operator has said.
+        pub options: ChangeOptions,
+        /// Whether it is a rollback.
+        pub is_rollback: bool,
+    }
+}
+
+wire! {
+    /// A version that every node must hold.
+    pub struct HeldPackage {
+        /// The ticket of the switch to it.
+        pub ticket: u64,
+        /// The type's name.
+        pub name: String,
+        /// The version's number.
+        pub version: u32,
+        /// That of its package.
+        pub digest: String,
+        /// Absent if the type had no sets.
+        pub succession: Option<Succession>,
+        /// Whether it runs. Otherwise it is only loaded.
+        pub is_current: bool,
+        /// From the view with this index on, the type's sets are to be paused and converted.
+        pub converts_since: Option<u64>,
+    }
+}
+
+wire! {
+    /// What a node needs to know of uploaded types.
+    #[derive(Default)]
+    pub struct PackageViews {
+        /// The record that changed it last.
+        pub version: u64,
+        /// The versions to hold.
+        pub held: Vec<HeldPackage>,
+    }
+}
+
+wire! {
+    /// What a node has found in a package.
+    pub struct Description {
+        /// The type.
+        pub report: TypeReport,
+        /// The tables that it reads.
+        pub tables: Vec<TableSchema>,
+        /// Whether its handlers draw random numbers.
+        pub draws: bool,
+        /// Whether the change to it pauses the type's sets.
+        pub pauses: bool,
+    }
+}
+
+wire! {
+    /// How far one node has come with a version.
+    #[derive(PartialOrd, Ord)]
+    pub enum Progress {
+        /// It cannot load it, or cannot convert its actors. Loading may still succeed later.
+        Failed(String),
+        /// All its devices have the code.
+        Loaded,
+        /// It has the converted states of all its actors.
+        Converted,
+        /// All its actors run the version.
+        Bound,
+    }
+}
+
+wire! {
+    /// What a node reports about one ticket. Reports may be repeated and reordered.
+    pub struct PackageReport {
+        /// Which.
+        pub ticket: u64,
+        /// How far it has come.
+        pub progress: Progress,
+        /// With `Loaded`, while the version is not current.
+        pub description: Option<Description>,
+    }
+}
+
+wire! {
+    /// The version of a type that a checkpoint was taken under.
+    pub struct StoredPackage {
+        /// The type's name.
+        pub name: String,
+        /// The only tenant that may use it.
+        pub tenant: Option<String>,
+        /// The version.
+        pub version: TypeVersion,
+        /// Its package.
+        pub package: PackageBytes,
+    }
+}
