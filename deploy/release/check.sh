@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs each file of build.sh into a clean place, and runs it there: check.sh FOLDER [DEMO_ARGUMENT...]
 set -euo pipefail
-example=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../ctl/python/examples/scoring.py")
+repository=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
 release=$(realpath -e "${1:?usage: check.sh FOLDER [DEMO_ARGUMENT...]}")
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
@@ -25,6 +25,15 @@ python3 -m venv venv
 install=(venv/bin/pip install --quiet --disable-pip-version-check --no-compile)
 "${install[@]}" --no-index "$release"/*.whl
 venv/bin/ringfleet demo "${@:2}"
+# The README's actor, with no compiler on the PATH.
+awk '/^```/ { is_code = $0 == "```python"; next } is_code' "$repository/README.md" >card.py
+mkdir tools
+ln -s "$(command -v seq)" "$(command -v ls)" "$(command -v rm)" "$(command -v sleep)" tools
+time [ "$(PATH=$scratch/tools venv/bin/python card.py)" = 250 ]
+"${install[@]}" "$(echo "$release"/*.whl)[cuda]"
+sed '/^with /,$d' card.py >actors.py
+venv/bin/python -m ringfleet build actors.py
+env -u LD_LIBRARY_PATH venv/bin/ringfleet check card.rfpk
 "${install[@]}" pandas pyarrow scikit-learn xgboost-cpu
-cp "$example" .
+cp "$repository/ctl/python/examples/scoring.py" .
 time venv/bin/python scoring.py

@@ -19,7 +19,7 @@ use crate::error::{Kind, Result};
 use crate::pending::{Output, Pending, env};
 use crate::subscription::Subscription;
 use crate::values::{Fields, ShownKey, seconds, simplify, to_json};
-use crate::{arrow, bulk, tables};
+use crate::{arrow, bulk, deploy, tables};
 
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -307,6 +307,27 @@ impl Connection {
             cluster.client()?.delete_table(&name, cluster.timeout).await?;
             Ok(Output::none())
         })
+    }
+
+    fn put_type(&self, name: String, package: Vec<u8>, note: String, options: String) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move { deploy::put_type(&cluster, &name, &package, &note, &options).await.map(Output::of) })
+    }
+
+    fn manifests(&self) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move { deploy::manifests(&cluster).await.map(Output::of) })
+    }
+
+    /// It refuses a wrong manifest at once, before it is waited for.
+    fn apply_set(&self, manifest: &str) -> PyResult<Pending> {
+        let (cluster, set) = (self.0.clone(), deploy::definition(manifest)?);
+        Ok(Pending::new(async move { deploy::apply_set(&cluster, set).await.map(|()| Output::none()) }))
+    }
+
+    fn delete_set(&self, name: String) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move { deploy::delete_set(&cluster, &name).await.map(|()| Output::none()) })
     }
 
     fn close(&self, flush: bool) -> Pending {

@@ -6,7 +6,10 @@
 mod arrow;
 mod bulk;
 mod connection;
+mod deploy;
 mod error;
+mod library;
+mod packages;
 mod pending;
 mod subscription;
 mod tables;
@@ -20,6 +23,9 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add_function(wrap_pyfunction!(connection::connect, module)?)?;
     module.add_function(wrap_pyfunction!(tables::describe_model, module)?)?;
+    module.add_function(wrap_pyfunction!(packages::pack, module)?)?;
+    module.add_function(wrap_pyfunction!(packages::library, module)?)?;
+    module.add_class::<packages::Interpreter>()?;
     module.add_class::<arrow::Batches>()?;
     module.add_class::<bulk::Exporter>()?;
     module.add_class::<connection::Connection>()?;

@@ -17,3 +17,6 @@ install=("$scratch/venv/bin/pip" install --quiet --disable-pip-version-check --n
 "$scratch/venv/bin/python" -c 'import ringfleet; print("ringfleet", ringfleet.__version__)'
 "${install[@]}" -r tests/requirements.txt
 "$scratch/venv/bin/python" -m pytest -p no:cacheprovider tests
+if [[ "$(uname -m)" == x86_64 ]]; then
+    bash ../../tests/device/emulated.sh "$scratch/venv/bin/python" -m pytest -p no:cacheprovider tests/test_txmon.py -k on_a_gpu
+fi

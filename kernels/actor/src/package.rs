@@ -30,6 +30,7 @@ use ringfleet_ir::package::{BYTES_MAX, Holds, Package, Table};
 use ringfleet_ir::program::{Field, Type, TypeId, Variant};
 use ringfleet_ir::ty::{Float, Int};
 
+use crate::loaded::{ActorType, Loaded, interpret};
 use crate::{FieldType, TableDescriptor, TypeDescriptor};
 
 /// The extension of a package's file.
@@ -66,7 +67,19 @@ pub fn build(ty: &'static TypeDescriptor) -> Result<Vec<u8>, PackageError> {
         }
     }
     let bytes = package.to_bytes();
-    Package::from_bytes(&bytes).map(|_| bytes).map_err(failed)
+    let loaded = Loaded::new(&bytes, interpret).map_err(|cause| PackageError { name: ty.name, cause })?;
+    // A program keeps the variants of an enum by their numbers, and clients that link the row's type hash them as declared.
+    let tables = ty.tables().into_iter().zip(ActorType::Loaded(loaded).tables());
+    match tables.into_iter().find(|(linked, packaged)| linked.layout_hash() != packaged.layout_hash()) {
+        Some((table, _)) => Err(PackageError {
+            name: ty.name,
+            cause: format!(
+                "the rows of `{}` have an enum; declare its variants in the order of their numbers",
+                table.name()
+            ),
+        }),
+        None => Ok(bytes),
+    }
 }
 
 /// Writes `NAME.rfpk` for each type, and prints the paths. The folder is the program's argument, or else the current one.

@@ -5,6 +5,7 @@
 #![allow(unsafe_code, non_snake_case, clippy::too_many_arguments)]
 
 use std::ffi::{c_char, c_int, c_uchar, c_uint, c_ulonglong, c_void};
+use std::path::Path;
 use std::sync::LazyLock;
 
 pub(crate) use cudarc::driver::sys::{
@@ -28,8 +29,24 @@ pub(crate) const NOT_SUPPORTED: u32 = 801;
 
 pub(crate) static DRIVER: LazyLock<Option<Library>> = LazyLock::new(|| open_any(&["libcuda.so", "libcuda.so.1"]).ok());
 /// Other versions are loaded only to report that they are too old.
-pub(crate) static NVRTC: LazyLock<Option<Library>> =
-    LazyLock::new(|| open_any(&["libnvrtc.so.13", "libnvrtc.so", "libnvrtc.so.12"]).ok());
+pub(crate) static NVRTC: LazyLock<Option<Library>> = LazyLock::new(|| {
+    let others = || open_any(&["libnvrtc.so", "libnvrtc.so.12"]).ok();
+    open_any(&["libnvrtc.so.13"]).ok().or_else(nvrtc_of_pip).or_else(others)
+});
+
+/// The NVRTC that pip has installed in the same environment as this program.
+fn nvrtc_of_pip() -> Option<Library> {
+    let entries = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let program = std::env::current_exe().ok()?;
+    let pythons = entries(&program.parent()?.parent()?.join("lib"));
+    let folders = pythons.flat_map(|python| ["site-packages", "dist-packages"].map(|it| python.join(it)));
+    folders.map(|folder| folder.join("nvidia/cu13/lib")).find_map(|folder| {
+        // NVRTC opens this by its name alone, which finds a library that is loaded.
+        let builtins = entries(&folder).find(|file| file.to_string_lossy().contains("/libnvrtc-builtins.so.13"))?;
+        std::mem::forget(open_any(&[builtins.to_str()?]).ok()?);
+        open_any(&[folder.join("libnvrtc.so.13").to_str()?]).ok()
+    })
+}
 
 macro_rules! entry_points {
     ($library:ident: $($name:ident($($argument:ident: $type:ty),*);)*) => {$(

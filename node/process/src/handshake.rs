@@ -453,7 +453,7 @@ pub(crate) mod tests {
         let good = Hello::new(facts(), &[], |_| true);
         assert_eq!(good.check(Kind::Cpu, &[]), Ok(()));
         let text = |hello: Hello| hello.check(Kind::Cpu, &[]).expect_err("a mismatch").to_string();
-        assert!(text(Hello { protocol: 9, ..good.clone() }).contains("speaks protocol 9"));
+        assert!(text(Hello { protocol: 1, ..good.clone() }).contains("speaks protocol 1"));
         assert!(text(Hello { layout_hash: 1, ..good.clone() }).contains("ABI hash 0x0000000000000001"));
         assert!(text(Hello { pages_hash: 2, ..good.clone() }).contains("ABI hash 0x0000000000000002"));
         let types = vec![KnownType { name: "x".into(), code_hash: 1, runs: true }];

@@ -105,12 +105,13 @@ impl Application for Txmon {
     }
 
     fn write_input(&mut self, csv: &mut Csv<'_>) -> Written {
-        csv.header("time_ms kind payer payee cents label")?;
-        for Entry { transaction: it, label, .. } in &self.0.ledger {
+        csv.header("time_ms kind payer payee cents label country")?;
+        for Entry { transaction: it, label, country } in &self.0.ledger {
             let [payer, payee] = [it.payer, it.payee].map(|account| self.0.accounts.name(account));
             let (kind, label) = (format!("{:?}", it.kind).to_lowercase(), label.map_or("", ledger::name));
             let payer = if kind == "deposit" { "" } else { &payer };
-            csv.row(&[&it.time_ms, &kind, &payer, &payee, &it.cents, &label])?;
+            let country = if *country == 0 { String::new() } else { country.to_string() };
+            csv.row(&[&it.time_ms, &kind, &payer, &payee, &it.cents, &label, &country])?;
         }
         Ok(())
     }

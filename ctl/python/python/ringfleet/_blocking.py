@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from os import PathLike
-from typing import final
+from typing import Any, TypeVar, final, overload
 
 from . import _native
+from ._actors import Topic, set_name
+from ._compiler.package import build
 from ._convert import arrow_stream, column_names
+from ._deploy import Deployment, SetSettings, change_options, in_python_terms
+from ._errors import RefusedError
 from ._models import ModelOptions, Unpack, import_options
+from ._objects import message_name, named, reply_class, topic_name
 from ._tables import (
     Activation,
     TableInfo,
@@ -36,6 +41,8 @@ from ._types import (
 )
 from ._unclosed import flush_when_dropped
 
+_T = TypeVar("_T")
+
 
 def connect(
     context: str | None = None, *, config: str | PathLike[str] | None = None, timeout: float = 10.0
@@ -55,63 +62,125 @@ class Connection:
         self._native = native
         self._mark_closed = flush_when_dropped(self, native)
 
+    def deploy(
+        self,
+        actor: type,
+        *,
+        set: str | None = None,
+        reset: bool = False,
+        rename: Mapping[str, str] | None = None,
+        allow_drop: bool = False,
+        exact: bool = False,
+        note: str = "",
+        **settings: Unpack[SetSettings],
+    ) -> int:
+        """Compiles and uploads an actor class, creates its set if there is none, and returns the type's version.
+
+        Running actors keep their state. `rename` carries fields over from old names to new ones, and `allow_drop` accepts
+        the loss of others. `reset` starts the set anew instead, after any edit. `settings` are fields of a manifest's `spec`.
+        """
+        package = build(actor)
+        options = change_options(rename, allow_drop, exact)
+        deployment = Deployment(self._native, actor, package, set, note, options)
+        deployment.read(self._native.manifests().wait())
+        try:
+            for call in deployment.calls(reset, settings):
+                deployment.version = call.wait() or deployment.version
+        except RefusedError as error:
+            raise in_python_terms(error) from None
+        return deployment.version
+
     def tell(
-        self, set: str, key: Key, message: str, fields: Fields | None = None, *, key_form: KeyForm = "auto"
+        self, set: str | type, key: Key, message: object, fields: Fields | None = None, *, key_form: KeyForm = "auto"
     ) -> None:
-        """Queues a message. It waits only under backpressure; `flush` waits until it is handled."""
-        self._native.tell(set, key, key_form, message, {} if fields is None else fields).wait()
+        """Queues a message: an object, or a name with fields. It waits only under backpressure; see `flush`."""
+        self._native.tell(set_name(set), key, key_form, *named(message, fields)).wait()
 
-    def broadcast(self, set: str, message: str, fields: Fields | None = None) -> None:
+    def broadcast(self, set: str | type, message: object, fields: Fields | None = None) -> None:
         """Queues a message for every active actor of the set, behind this connection's earlier messages."""
-        self._native.broadcast(set, message, {} if fields is None else fields).wait()
+        self._native.broadcast(set_name(set), *named(message, fields)).wait()
 
+    @overload
     def ask(
         self,
-        set: str,
+        set: str | type,
         key: Key,
         message: str,
         fields: Fields | None = None,
         *,
         key_form: KeyForm = "auto",
         timeout: float | None = None,
-    ) -> Reply:
-        """Sends a message and returns the actor's reply."""
-        return Reply(*self._native.ask(set, key, key_form, message, {} if fields is None else fields, timeout).wait())
+    ) -> Reply: ...
+    @overload
+    def ask(
+        self,
+        set: str | type,
+        key: Key,
+        message: object,
+        fields: Fields | None = None,
+        *,
+        reply: type[_T],
+        key_form: KeyForm = "auto",
+        timeout: float | None = None,
+    ) -> _T: ...
+    @overload
+    def ask(
+        self, set: str | type, key: Key, message: object, *, key_form: KeyForm = "auto", timeout: float | None = None
+    ) -> Any: ...
+    def ask(
+        self,
+        set: str | type,
+        key: Key,
+        message: object,
+        fields: Fields | None = None,
+        *,
+        reply: type | None = None,
+        key_form: KeyForm = "auto",
+        timeout: float | None = None,
+    ) -> Any:
+        """Sends a message and returns the actor's reply.
 
-    def state(self, set: str, key: Key, *, key_form: KeyForm = "auto") -> State | None:
+        The reply to a message object is an object too: of the class `reply`, or else of the class with its name.
+        """
+        asking = self._native.ask(set_name(set), key, key_form, *named(message, fields), timeout)
+        answer = Reply(*asking.wait())
+        cls = reply or (None if isinstance(message, str) else reply_class(message, answer.message, answer.fields))
+        return answer.to(cls) if cls else answer
+
+    def state(self, set: str | type, key: Key, *, key_form: KeyForm = "auto") -> State | None:
         """Reads an actor's state without activating it. Returns None if it is not active."""
-        state = self._native.state(set, key, key_form).wait()
+        state = self._native.state(set_name(set), key, key_form).wait()
         return None if state is None else State(*state)
 
     def flush(self) -> None:
         """Waits until every queued message is handled. Raises if any failed or was lost since the last flush."""
         self._native.flush().wait()
 
-    def subscribe(self, topic: str, *, when_slow: WhenSlow = "backpressure") -> Subscription:
+    def subscribe(self, topic: str | Topic[Any], *, when_slow: WhenSlow = "backpressure") -> Subscription:
         """Subscribes to what is published from now on. A slow reader causes backpressure, or with "skip" a Gap."""
-        return Subscription(self._native.subscribe(topic, when_slow).wait())
+        return Subscription(self._native.subscribe(topic_name(topic), when_slow).wait())
 
-    def read_topic(self, topic: str, *, name: str | None = None, start: Start = "earliest") -> TopicReader:
+    def read_topic(self, topic: str | Topic[Any], *, name: str | None = None, start: Start = "earliest") -> TopicReader:
         """Reads a durable topic from `start`, or from the last commit of `name`, whose last holder is fenced."""
-        return TopicReader(*self._native.read_topic(topic, name, str(start)).wait())
+        return TopicReader(*self._native.read_topic(topic_name(topic), name, str(start)).wait())
 
     def tell_table(
-        self, set: str, message: str, table: ArrowStream, *, key: str = "key", key_form: KeyForm = "auto"
+        self, set: str | type, message: str | type, table: ArrowStream, *, key: str = "key", key_form: KeyForm = "auto"
     ) -> int:
         """Sends one message per row to the actor in column `key`, flushes, and returns the number of rows."""
-        names = column_names(table)
+        set, message, names = set_name(set), message_name(message), column_names(table)
         used = None if names is None else self._native.used_columns(set, message, names, key).wait()
         return self._native.tell_table(set, message, arrow_stream(table, used), key, key_form).wait()
 
-    def export(self, set: str) -> Table:
+    def export(self, set: str | type) -> Table:
         """Flushes, then returns the state of every active actor."""
         self.flush()
-        return Table(self._native.export(set).wait().read(True).wait())
+        return Table(self._native.export(set_name(set)).wait().read(True).wait())
 
-    def export_batches(self, set: str) -> Iterator[Table]:
+    def export_batches(self, set: str | type) -> Iterator[Table]:
         """Like `export`, a few MiB at a time."""
         self.flush()
-        exporter = self._native.export(set).wait()
+        exporter = self._native.export(set_name(set)).wait()
         while batch := exporter.read(False).wait():
             yield Table(batch)
 

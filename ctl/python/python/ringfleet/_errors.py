@@ -39,3 +39,11 @@ class ExpiredError(StreamError):
 
 class FencedError(StreamError):
     """A subscriber's name was opened elsewhere, or deleted."""
+
+
+class CompileError(InvalidError):
+    """An actor's code is outside the subset. The text shows the line, and says what to write instead."""
+
+    def __init__(self, text: str, filename: str | None = None, lineno: int | None = None) -> None:
+        super().__init__(text)
+        self.filename, self.lineno = filename, lineno

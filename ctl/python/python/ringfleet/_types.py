@@ -5,16 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias, TypeVar
 from uuid import UUID
 
 from . import _native
+from ._objects import as_object
 
 if TYPE_CHECKING:
     import pandas
     import polars
     import pyarrow
 
+_T = TypeVar("_T")
 Key: TypeAlias = int | str | UUID | Decimal
 # An int, or a str in a set with text or UUID keys. A union would make every use of it need a check.
 ActorKey: TypeAlias = Any
@@ -40,6 +42,10 @@ class Reply:
     def __getitem__(self, field: str) -> Any:
         return self.fields[field]
 
+    def to(self, cls: type[_T]) -> _T:
+        """As an object of its message class."""
+        return as_object(cls, self.fields, self.message)
+
 
 @dataclass(frozen=True, slots=True)
 class Published:
@@ -57,6 +63,10 @@ class Published:
 
     def __getitem__(self, field: str) -> Any:
         return self.fields[field]
+
+    def to(self, cls: type[_T]) -> _T:
+        """As an object of its message class."""
+        return as_object(cls, self.fields, self.message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +133,10 @@ class State:
 
     def __getitem__(self, field: str) -> Any:
         return self.fields[field]
+
+    def to(self, cls: type[_T]) -> _T:
+        """As an object of its actor class."""
+        return as_object(cls, self.fields)
 
 
 class Table:

@@ -7,13 +7,18 @@ async with await ringfleet.aio.connect() as cluster:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from os import PathLike
-from typing import TypeVar, final
+from typing import Any, TypeVar, final, overload
 
 from . import _native
+from ._actors import Topic, set_name
+from ._compiler.package import build
 from ._convert import arrow_stream, column_names
+from ._deploy import Deployment, SetSettings, change_options, in_python_terms
+from ._errors import RefusedError
 from ._models import ModelOptions, Unpack, import_options
+from ._objects import message_name, named, reply_class, topic_name
 from ._tables import (
     Activation,
     TableInfo,
@@ -69,65 +74,128 @@ class Connection:
         self._native = native
         self._mark_closed = flush_when_dropped(self, native)
 
+    async def deploy(
+        self,
+        actor: type,
+        *,
+        set: str | None = None,
+        reset: bool = False,
+        rename: Mapping[str, str] | None = None,
+        allow_drop: bool = False,
+        exact: bool = False,
+        note: str = "",
+        **settings: Unpack[SetSettings],
+    ) -> int:
+        """Compiles and uploads an actor class, creates its set if there is none, and returns the type's version.
+
+        Running actors keep their state. `rename` carries fields over from old names to new ones, and `allow_drop` accepts
+        the loss of others. `reset` starts the set anew instead, after any edit. `settings` are fields of a manifest's `spec`.
+        """
+        package = await asyncio.to_thread(build, actor)
+        options = change_options(rename, allow_drop, exact)
+        deployment = Deployment(self._native, actor, package, set, note, options)
+        deployment.read(await _run(self._native.manifests()))
+        try:
+            for call in deployment.calls(reset, settings):
+                deployment.version = await _run(call) or deployment.version
+        except RefusedError as error:
+            raise in_python_terms(error) from None
+        return deployment.version
+
     async def tell(
-        self, set: str, key: Key, message: str, fields: Fields | None = None, *, key_form: KeyForm = "auto"
+        self, set: str | type, key: Key, message: object, fields: Fields | None = None, *, key_form: KeyForm = "auto"
     ) -> None:
-        """Queues a message. It waits only under backpressure; `flush` waits until it is handled."""
-        await _run(self._native.tell(set, key, key_form, message, {} if fields is None else fields))
+        """Queues a message: an object, or a name with fields. It waits only under backpressure; see `flush`."""
+        await _run(self._native.tell(set_name(set), key, key_form, *named(message, fields)))
 
-    async def broadcast(self, set: str, message: str, fields: Fields | None = None) -> None:
+    async def broadcast(self, set: str | type, message: object, fields: Fields | None = None) -> None:
         """Queues a message for every active actor of the set, behind this connection's earlier messages."""
-        await _run(self._native.broadcast(set, message, {} if fields is None else fields))
+        await _run(self._native.broadcast(set_name(set), *named(message, fields)))
 
+    @overload
     async def ask(
         self,
-        set: str,
+        set: str | type,
         key: Key,
         message: str,
         fields: Fields | None = None,
         *,
         key_form: KeyForm = "auto",
         timeout: float | None = None,
-    ) -> Reply:
-        """Sends a message and returns the actor's reply."""
-        asking = self._native.ask(set, key, key_form, message, {} if fields is None else fields, timeout)
-        return Reply(*await _run(asking))
+    ) -> Reply: ...
+    @overload
+    async def ask(
+        self,
+        set: str | type,
+        key: Key,
+        message: object,
+        fields: Fields | None = None,
+        *,
+        reply: type[_T],
+        key_form: KeyForm = "auto",
+        timeout: float | None = None,
+    ) -> _T: ...
+    @overload
+    async def ask(
+        self, set: str | type, key: Key, message: object, *, key_form: KeyForm = "auto", timeout: float | None = None
+    ) -> Any: ...
+    async def ask(
+        self,
+        set: str | type,
+        key: Key,
+        message: object,
+        fields: Fields | None = None,
+        *,
+        reply: type | None = None,
+        key_form: KeyForm = "auto",
+        timeout: float | None = None,
+    ) -> Any:
+        """Sends a message and returns the actor's reply.
 
-    async def state(self, set: str, key: Key, *, key_form: KeyForm = "auto") -> State | None:
+        The reply to a message object is an object too: of the class `reply`, or else of the class with its name.
+        """
+        asking = self._native.ask(set_name(set), key, key_form, *named(message, fields), timeout)
+        answer = Reply(*await _run(asking))
+        cls = reply or (None if isinstance(message, str) else reply_class(message, answer.message, answer.fields))
+        return answer.to(cls) if cls else answer
+
+    async def state(self, set: str | type, key: Key, *, key_form: KeyForm = "auto") -> State | None:
         """Reads an actor's state without activating it. Returns None if it is not active."""
-        state = await _run(self._native.state(set, key, key_form))
+        state = await _run(self._native.state(set_name(set), key, key_form))
         return None if state is None else State(*state)
 
     async def flush(self) -> None:
         """Waits until every queued message is handled. Raises if any failed or was lost since the last flush."""
         await _run(self._native.flush())
 
-    async def subscribe(self, topic: str, *, when_slow: WhenSlow = "backpressure") -> Subscription:
+    async def subscribe(self, topic: str | Topic[Any], *, when_slow: WhenSlow = "backpressure") -> Subscription:
         """Subscribes to what is published from now on. A slow reader causes backpressure, or with "skip" a Gap."""
-        return Subscription(await _run(self._native.subscribe(topic, when_slow)))
+        return Subscription(await _run(self._native.subscribe(topic_name(topic), when_slow)))
 
-    async def read_topic(self, topic: str, *, name: str | None = None, start: Start = "earliest") -> TopicReader:
+    async def read_topic(
+        self, topic: str | Topic[Any], *, name: str | None = None, start: Start = "earliest"
+    ) -> TopicReader:
         """Reads a durable topic from `start`, or from the last commit of `name`, whose last holder is fenced."""
-        return TopicReader(*await _run(self._native.read_topic(topic, name, str(start))))
+        return TopicReader(*await _run(self._native.read_topic(topic_name(topic), name, str(start))))
 
     async def tell_table(
-        self, set: str, message: str, table: ArrowStream, *, key: str = "key", key_form: KeyForm = "auto"
+        self, set: str | type, message: str | type, table: ArrowStream, *, key: str = "key", key_form: KeyForm = "auto"
     ) -> int:
         """Sends one message per row to the actor in column `key`, flushes, and returns the number of rows."""
-        names = column_names(table)
+        set, message, names = set_name(set), message_name(message), column_names(table)
         used = None if names is None else await _run(self._native.used_columns(set, message, names, key))
         return await _run(self._native.tell_table(set, message, arrow_stream(table, used), key, key_form))
 
-    async def export(self, set: str) -> Table:
+    async def export(self, set: str | type) -> Table:
         """Flushes, then returns the state of every active actor."""
         await self.flush()
-        exporter = await _run(self._native.export(set))
+        exporter = await _run(self._native.export(set_name(set)))
         return Table(await _run(exporter.read(True)))
 
-    async def export_batches(self, set: str) -> AsyncIterator[Table]:
+    async def export_batches(self, set: str | type) -> AsyncIterator[Table]:
         """Like `export`, a few MiB at a time."""
         await self.flush()
-        exporter = await _run(self._native.export(set))
+        exporter = await _run(self._native.export(set_name(set)))
         while batch := await _run(exporter.read(False)):
             yield Table(batch)
 

@@ -57,7 +57,7 @@ impl Handlers for Interpreted {
             let combiner =
                 self.combiners.iter().find(|(kind, _)| *kind == slot.kind).map(|it| it.1).unwrap_or_default();
             let payload = join(&slots[at..], &mut buffer).unwrap_or_default();
-            let flags = [Flags::REPLY, Flags::BROADCAST].into_iter().find(|flag| slot.flags().has(*flag));
+            let flags = [Flags::BROADCAST, Flags::REPLY].into_iter().find(|flag| slot.flags().has(*flag));
             let message = Outgoing { kind: slot.kind, combiner, payload };
             ctx.send_bytes(target, slot.to(), message, flags.unwrap_or(Flags::NONE)).map_err(|fault| (fault, 0))?;
             at += usize::from(slot.following_slots()) + 1;

@@ -2,7 +2,6 @@
 
 use super::{Package, bounds, declarations, names, refuse, work};
 use crate::Error;
-use crate::cuda::is_number;
 use crate::program::{Arg, Function, LocalKind, Operand, Place, Program, Step, StmtKind};
 use crate::verify::verify;
 
@@ -32,10 +31,8 @@ fn check_aliases(program: &Program, function: &Function) -> Result<(), Error> {
         let callee = &program.functions[*callee as usize];
         let overlaps = |changed: &Place, other: &Arg| match other {
             Arg::Ref(other) => changed.root == other.root && !are_apart(program, &changed.steps, &other.steps),
-            Arg::Value(Operand::Local(local)) => {
-                *local == changed.root && !is_number(&program.types[function.locals[*local as usize].ty as usize])
-            }
-            Arg::Value(Operand::Const(_)) => false,
+            // The backends copy it.
+            Arg::Value(_) => false,
         };
         for (at, arg) in args.iter().enumerate() {
             if let (Arg::Ref(changed), LocalKind::RefMut) = (arg, callee.locals[at].kind)

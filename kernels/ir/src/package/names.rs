@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Holds, Package, refuse};
 use crate::Error;
+use crate::floats::Format;
 use crate::program::Type;
 
 const NAME_BYTES_MAX: usize = 63;
@@ -26,7 +27,8 @@ fn check_name(what: &str, name: &str) -> Result<(), Error> {
 
 /// It may be empty.
 fn check_identifier(name: &str) -> Result<(), Error> {
-    if name.len() <= TEXT_BYTES_MAX && name.chars().all(|c| c.is_alphanumeric() || "_#:".contains(c)) {
+    let is_plain = name.len() <= TEXT_BYTES_MAX && name.chars().all(|c| c.is_alphanumeric() || "_#:".contains(c));
+    if is_plain || Format::of_field(name).is_some() {
         return Ok(());
     }
     wrong("the name", name, "at most 255 letters, digits and underscores")

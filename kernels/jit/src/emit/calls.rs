@@ -58,7 +58,7 @@ impl Emit<'_, '_> {
         let mut values = vec![self.pointer(self.env)];
         for arg in args {
             let held = match arg {
-                Arg::Value(operand) => self.operand(*operand),
+                Arg::Value(operand) => self.argument(*operand, args),
                 Arg::Ref(place) => Held::At(self.address_of(place).0),
             };
             values.push(match held {
@@ -87,6 +87,18 @@ impl Emit<'_, '_> {
         if let Some((to, (address, true))) = result {
             self.set_local(to, Held::At(address));
         }
+    }
+
+    /// A callee may read a value where it is. So one that it can also change through a reference is copied.
+    fn argument(&mut self, operand: Operand, args: &[Arg]) -> Held {
+        let is_lent = args.iter().any(|arg| matches!(arg, Arg::Ref(place) if Operand::Local(place.root) == operand));
+        let (held, ty) = (self.operand(operand), self.type_of(operand));
+        if !is_lent || matches!(held, Held::Value(_)) {
+            return held;
+        }
+        let copy = Address::new_slot(&mut self.b, self.program.bytes(ty));
+        self.write(copy, held, ty);
+        Held::At(copy)
     }
 
     /// An unsigned argument as a word; 0 if there is none.

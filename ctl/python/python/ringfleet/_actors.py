@@ -1,0 +1,194 @@
+"""The decorators of actors, messages and records, and the constants that handlers name."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import functools
+import inspect
+import re
+import sys
+import weakref
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from types import FrameType
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
+
+from . import _checks, _sources
+from ._errors import InvalidError
+from ._fields import u16, u64
+from ._layouts import Declaration, declaration, record_type
+
+if TYPE_CHECKING:
+    from typing_extensions import dataclass_transform
+else:
+
+    def dataclass_transform(**_):
+        return lambda decorator: decorator
+
+
+_T = TypeVar("_T")
+SENDS_MAX = 64
+
+# Every message class, the latest last.
+_messages: list[weakref.ref[type]] = []
+
+
+def _check_name(what: str, name: object) -> None:
+    if not isinstance(name, str) or not re.fullmatch(r"[a-z0-9][a-z0-9._-]{0,62}", name):
+        raise InvalidError(f"the name of {what} has 1 to 63 lower-case letters, digits, `.`, `-` and `_`, not {name!r}")
+
+
+def _zero_of(cls: type, name: str) -> object:
+    return _checks.zero(record_type(cls).fields[name])
+
+
+def _declare(cls: type[_T], kind: Literal["record", "message", "actor"], frame: FrameType) -> type[_T]:
+    for name, annotation in inspect.get_annotations(cls).items():
+        if "ClassVar" in str(annotation):
+            continue
+        default = vars(cls).get(name, dataclasses.MISSING)
+        if isinstance(default, list) or declaration(type(default)):
+            setattr(cls, name, dataclasses.field(default_factory=functools.partial(copy.deepcopy, default)))
+        elif default is dataclasses.MISSING and kind == "actor":
+            setattr(cls, name, dataclasses.field(default_factory=functools.partial(_zero_of, cls, name)))
+    if "__dataclass_fields__" not in vars(cls):
+        dataclass(kw_only=kind == "actor")(cls)
+    # A module's variables are looked up when they are needed. Those of a function will be gone by then.
+    names = frame.f_globals if frame.f_locals is frame.f_globals else {**frame.f_globals, **frame.f_locals}
+    versions = _sources.remember(frame.f_code.co_filename)
+    declared = Declaration(kind, versions[-1] if versions else None, frame.f_lineno, names)
+    for name, value in (
+        ("__ringfleet__", declared),
+        ("__setattr__", _checks.set_field),
+        ("__setstate__", _checks.set_state),
+    ):
+        setattr(cls, name, value)
+    return cls
+
+
+@dataclass_transform(field_specifiers=(dataclasses.field,))
+def record(cls: type[_T]) -> type[_T]:
+    """Makes a dataclass that can be a field of a state or message, or a row of a table."""
+    return _declare(cls, "record", sys._getframe(1))
+
+
+@dataclass_transform(field_specifiers=(dataclasses.field,))
+def message(cls: type[_T]) -> type[_T]:
+    """Makes a dataclass that can be sent. It is known by the name of its class."""
+    _messages[:] = [*(it for it in _messages if it() is not None), weakref.ref(cls)]
+    return _declare(cls, "message", sys._getframe(1))
+
+
+@dataclass_transform(kw_only_default=True, field_specifiers=(dataclasses.field,))
+def actor(name: str, *, max_sends: int = 8) -> Callable[[type[_T]], type[_T]]:
+    """Makes an actor type. Its fields are its state, and its methods `on_...` its handlers.
+
+    One invocation may send `max_sends` messages, which is at most 64.
+    """
+    if isinstance(name, type):
+        raise InvalidError(f'an actor type needs a name; write @rf.actor("{name.__name__.lower()}")')
+    _check_name("an actor type", name)
+    if not 0 <= max_sends <= SENDS_MAX:
+        raise InvalidError(f"max_sends is at most {SENDS_MAX}, not {max_sends}")
+
+    def decorate(cls: type[_T]) -> type[_T]:
+        declared = actor_declaration(_declare(cls, "actor", sys._getframe(1)))
+        declared.name, declared.max_sends = name, max_sends
+        return cls
+
+    return decorate
+
+
+def actor_declaration(cls: object) -> Declaration:
+    declared = declaration(cls)
+    if declared is None or declared.kind != "actor":
+        raise InvalidError(f"expected a class with @rf.actor, not {cls!r}")
+    return declared
+
+
+def is_message(cls: object) -> bool:
+    return (declared := declaration(cls)) is not None and declared.kind == "message"
+
+
+def message_classes(name: str) -> list[type]:
+    """Those of this name, the latest first."""
+    return [cls for it in reversed(_messages) if (cls := it()) is not None and cls.__name__ == name]
+
+
+def set_name(target: str | type) -> str:
+    """An actor class stands for the set of its name."""
+    return target if isinstance(target, str) else actor_declaration(target).name
+
+
+@record
+class ReplyTo:
+    """The address of a sender that waits for a reply. Keep it in the state, or pass it on in a message."""
+
+    key: u64 = 0
+    set: u16 = 0
+
+
+@dataclass(frozen=True)
+class Topic(Generic[_T]):
+    """A topic, and the message that handlers publish to it."""
+
+    name: str
+    message: type[_T]
+
+    def __post_init__(self) -> None:
+        _check_name("a topic", self.name)
+        if not is_message(self.message):
+            raise InvalidError(f"a topic carries a class with @rf.message, not {self.message!r}")
+
+
+@dataclass(frozen=True)
+class SharedTable(Generic[_T]):
+    """A shared table, and the type of its rows: a record or a number."""
+
+    name: str
+    row: type[_T]
+
+    def __post_init__(self) -> None:
+        _check_name("a table", self.name)
+
+
+@dataclass(frozen=True, eq=False)
+class Model:
+    """A shared model. `features` is their number, or their names in the order in which handlers pass them.
+
+    `categories` has the categorical ones: each with its categories by position, or an empty list if it is passed by value.
+    """
+
+    name: str
+    features: int | Sequence[str]
+    outputs: int = 1
+    categories: Mapping[str, Sequence[str]] = dataclasses.field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        _check_name("a model", self.name)
+        for name in self.categories:
+            if name not in self.names:
+                raise InvalidError(f"`{name}` has categories, but is not among the named features")
+
+    @property
+    def names(self) -> Sequence[str]:
+        return () if isinstance(self.features, int) else self.features
+
+    @property
+    def width(self) -> int:
+        return self.features if isinstance(self.features, int) else len(self.features)
+
+
+def tag(name: str) -> int:
+    """The hash by which programs name sets, topics and tables."""
+    hashed = 0xCBF2_9CE4_8422_2325
+    for byte in name.encode():
+        hashed = (hashed ^ byte) * 0x0100_0000_01B3 % (1 << 64)
+    return (hashed >> 32 ^ hashed) & 0xFFFF_FFFF or 1
+
+
+def kind_of(cls: type[Any]) -> int:
+    """The number of a message in envelopes."""
+    hashed = tag(cls.__name__)
+    return (hashed >> 16 ^ hashed) & 0xFFFF or 1

@@ -1,0 +1,166 @@
+"""What a field does in CPython with a value that is stored in it. Compiled code does the same, or faults."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import enum
+import math
+import operator
+import struct
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from ._layouts import (
+    F32,
+    EnumType,
+    FloatType,
+    IntType,
+    Layout,
+    ListType,
+    RecordType,
+    TextType,
+    describe,
+    record_type,
+)
+
+
+def checked(ty: Layout, value: Any, label: str) -> Any:
+    """The value as a field of this type holds it."""
+    match ty:
+        case IntType() if hasattr(value, "__index__"):
+            if not ty.lo <= (number := int(operator.index(value))) <= ty.hi:
+                raise OverflowError(f"{label}: {number} does not fit {describe(ty)}")
+            return number
+        case FloatType() if hasattr(value, "__float__"):
+            return _single(float(value), label) if ty == F32 else float(value)
+        case EnumType() | RecordType() if type(value) is ty.cls:
+            return value
+        case TextType() if isinstance(value, str):
+            text = str.__str__(value)
+            if len(text.encode()) > ty.capacity:
+                raise OverflowError(f"{label}: {text!r} has more than {ty.capacity} bytes")
+            return text
+        case ListType() if isinstance(value, list | tuple):
+            return CheckedList(ty, label, value)
+        case IntType() | FloatType() | EnumType() | RecordType() | TextType() | ListType():
+            pass
+        case _ if type(value).__name__ in ("bool", "bool_"):
+            return bool(value)
+    raise TypeError(f"{label} holds {describe(ty)}, not {type(value).__name__}")
+
+
+def _single(value: float, label: str) -> float:
+    try:
+        rounded: float = struct.unpack("<f", struct.pack("<f", value))[0]
+    except OverflowError:
+        rounded = math.inf
+    if math.isinf(rounded) and math.isfinite(value):
+        raise OverflowError(f"{label}: {value} does not fit rf.f32")
+    return rounded
+
+
+class CheckedList(list[Any]):
+    """The list in a field. A change that does not fit raises, and leaves it as it was."""
+
+    def __init__(self, ty: ListType, label: str, items: Iterable[Any]) -> None:
+        super().__init__()
+        self._ty, self._label = ty, label
+        self._become(list(items), ())
+
+    def _become(self, items: list[Any], known: Iterable[Any]) -> None:
+        if len(items) > self._ty.capacity or self._ty.is_fixed and len(items) < self._ty.capacity:
+            raise OverflowError(f"{self._label}: {describe(self._ty)} cannot have {len(items)} elements")
+        ids = set(map(id, known))
+        items = [it if id(it) in ids else checked(self._ty.element, it, self._label) for it in items]
+        list.__setitem__(self, slice(None), items)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return list, (list(self),)
+
+
+def _checking(name: str) -> Callable[..., Any]:
+    def method(self: CheckedList, *arguments: Any) -> Any:
+        items = list(self)
+        result = getattr(items, name)(*arguments)
+        self._become(items, self)
+        return self if result is items else result
+
+    return method
+
+
+for _name in (
+    "append",
+    "insert",
+    "extend",
+    "pop",
+    "remove",
+    "clear",
+    "__setitem__",
+    "__delitem__",
+    "__iadd__",
+    "__imul__",
+):
+    setattr(CheckedList, _name, _checking(_name))
+
+
+def set_field(self: object, name: str, value: object) -> None:
+    """The `__setattr__` of decorated classes."""
+    ty, label = record_type(type(self)).fields.get(name), f"{type(self).__name__}.{name}"
+    if ty is None:
+        raise AttributeError(f"{label} is not a field; declare it in the class, with its type")
+    # `self.items += more` stores the same list again.
+    is_same = isinstance(value, CheckedList) and vars(self).get(name) is value
+    object.__setattr__(self, name, value if is_same else checked(ty, value, label))
+
+
+def set_state(self: object, state: dict[str, Any]) -> None:
+    """Their `__setstate__`, so that copies check their lists too."""
+    for name, value in state.items():
+        set_field(self, name, value)
+
+
+def default_of(it: dataclasses.Field[Any]) -> Any:
+    """`dataclasses.MISSING` if it has none."""
+    return it.default if it.default_factory is dataclasses.MISSING else it.default_factory()
+
+
+def zero(ty: Layout) -> Any:
+    """The value of a state's field without a default. Records have the defaults that they declare."""
+    match ty:
+        case EnumType():
+            return next(member for member, number in ty.numbers.items() if number == 0)
+        case TextType():
+            return ""
+        case ListType():
+            return [zero(ty.element) for _ in range(ty.capacity if ty.is_fixed else 0)]
+        case RecordType():
+            missing = [it.name for it in dataclasses.fields(ty.cls) if default_of(it) is dataclasses.MISSING]
+            return ty.cls(**{name: zero(ty.fields[name]) for name in missing})
+        case IntType() | FloatType():
+            return 0
+    return False
+
+
+def to_fields(value: Any) -> Any:
+    """A message object as the fields that clients send."""
+    if isinstance(value, enum.Enum):
+        return value.name
+    if isinstance(value, list):
+        return [to_fields(item) for item in value]
+    if dataclasses.is_dataclass(value):
+        return {it.name: to_fields(getattr(value, it.name)) for it in dataclasses.fields(value)}
+    return value
+
+
+def from_fields(ty: Layout, value: Any) -> Any:
+    """The inverse of `to_fields`."""
+    if isinstance(ty, EnumType) and isinstance(value, str):
+        return ty.cls[value]
+    if isinstance(ty, ListType) and isinstance(value, list | tuple):
+        return [from_fields(ty.element, item) for item in value]
+    if isinstance(ty, RecordType) and isinstance(value, Mapping):
+        return ty.cls(
+            **{name: from_fields(ty.fields[name], it) if name in ty.fields else it for name, it in value.items()}
+        )
+    return copy.deepcopy(value)

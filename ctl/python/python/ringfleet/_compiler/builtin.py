@@ -1,0 +1,280 @@
+"""The functions of Python's library that a handler may call."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import functools
+import math
+import sys
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from .._layouts import BOOL, F64, RecordType
+from . import (
+    aliases,
+    calls,
+    comparisons,
+    expressions,
+    integers,
+    methods,
+    numbers,
+    places,
+    prelude,
+    sequences,
+    statements,
+)
+from .integers import ONE, ZERO
+from .ir import arith
+from .values import (
+    FALSE,
+    NONE,
+    TRUE,
+    Bool,
+    Float,
+    Int,
+    Items,
+    Lazy,
+    Ref,
+    Root,
+    Static,
+    Text,
+    Value,
+    floating,
+    integer,
+    kind_name,
+)
+
+if TYPE_CHECKING:
+    from .flow import Flow
+
+_CLOCK = "write `ctx.now_ms()`, or send the time in the message"
+_ADVICE = {
+    "print": "publish to a topic, or follow the actor with `ringfleet watch`",
+    "breakpoint": "it works in `rf.testing.Runtime`, so remove it before you deploy",
+    "isinstance": "every field has one type, and each message class its own handler",
+    "str": "send numbers in fields, and format them in the client",
+    "super": "call the base class's method by its name, as in `Base.method(self)`",
+    "random": "write `ctx.random()` or `ctx.random_below(n)`",
+    "Random": "write `ctx.random()` or `ctx.random_below(n)`",
+    "time": _CLOCK,
+    "datetime": _CLOCK,
+    "numpy": "use `math` and loops, or a shared model with `ctx.score`",
+}
+
+
+def find(it: object) -> Callable[..., Value] | None:
+    return _FUNCTIONS.get(id(it))
+
+
+def iterates(it: object) -> bool:
+    """Whether it may take an iterator or a key function."""
+    return any(it is known for known in (sum, min, max, any, all, list, sorted, enumerate, zip))
+
+
+def advice(it: Any) -> str:
+    name, owner = getattr(it, "__name__", type(it).__name__), getattr(it, "__self__", None)
+    module = str(getattr(it, "__module__", None) or getattr(owner, "__module__", "")).partition(".")[0]
+    if isinstance(it, type) and module not in sys.stdlib_module_names:
+        return f"a handler cannot make a `{name}`; give the class @rf.record"
+    known = sorted(it.__name__ for it in _CALLABLES if it.__module__ == ("math" if module == "math" else "builtins"))
+    hint = _ADVICE.get(module) or _ADVICE.get(name) or _ADVICE.get(type(owner).__name__)
+    return f"a handler cannot call `{name}`; {hint or 'it can call your own functions, and ' + ', '.join(known)}"
+
+
+def _inlined(function: Callable[..., Any]) -> Callable[..., Value]:
+    return lambda flow, *arguments, **keywords: calls.inline(flow, function, list(arguments), keywords)
+
+
+def _len(flow: Flow, value: Value, /) -> Value:
+    if isinstance(value := expressions.present(flow, value), Text):
+        return calls.inline(flow, prelude.characters, [value]) if value.known is None else integer(len(value.known))
+    if isinstance(value, Static) and isinstance(value.it, dict | set | frozenset):
+        return integer(len(value.it))
+    return sequences.length(flow, value)
+
+
+def _range(flow: Flow, first: Value, stop: Value | None = None, step: Value = ONE, /) -> Value:
+    bounds = (ZERO, first, step) if stop is None else (first, stop, step)
+    return sequences.new_range(flow, *(numbers.as_int(flow, it) for it in bounds))
+
+
+def _enumerate(flow: Flow, items: Value, /, start: Value = ZERO) -> Value:
+    return Lazy("enumerate", (statements.named(flow, items), numbers.as_int(flow, start)))
+
+
+def _zip(flow: Flow, *parts: Value, strict: Value = FALSE) -> Value:
+    if strict != FALSE and len(parts) > 1:
+        return flow.refuse("`strict` is not supported; compare the lengths with `len`")
+    return Lazy("zip", parts)
+
+
+def _reversed(flow: Flow, items: Value, /) -> Value:
+    return Lazy("reversed", (items, sequences.length(flow, items)))
+
+
+def _extreme(
+    is_max: bool, flow: Flow, first: Value, /, *rest: Value, key: Value = NONE, default: Value | None = None
+) -> Value:
+    values, ints = [first, *rest], [it for it in (first, *rest) if isinstance(it, Int)]
+    if rest and key == NONE and len(ints) == len(values):
+        for it in ints:
+            integers.check_size(flow, it)
+        return functools.reduce(lambda a, b: integers.extreme(flow, "Max" if is_max else "Min", a, b), ints)
+    items = Items(tuple(values)) if rest else first
+    arguments = [items, key, TRUE if is_max else FALSE]
+    return calls.inline(flow, prelude.extreme, [*arguments, TRUE if default else FALSE, default or NONE])
+
+
+def _sum(flow: Flow, items: Value, /, start: Value = ZERO) -> Value:
+    function = prelude.total if sys.version_info < (3, 12) else prelude.compensated_total
+    return calls.inline(flow, function, [items, start])
+
+
+def _round(flow: Flow, number: Value, ndigits: Value = NONE) -> Value:
+    def of(it: Int | Float) -> Value:
+        if ndigits == NONE:
+            return it if isinstance(it, Int) else _whole(flow, numbers.call_library(flow, "nearest", [it]))
+        if isinstance(it, Int):
+            integers.check_size(flow, it)
+        digits = integers.clamped(flow, numbers.as_int(flow, ndigits), integer(-400), integer(400))
+        return calls.inline(flow, prelude.round_int if isinstance(it, Int) else prelude.round_float, [it, digits])
+
+    return numbers.split(flow, number, of)
+
+
+def _whole(flow: Flow, value: Value) -> Value:
+    return numbers.split(flow, value, lambda it: it if isinstance(it, Int) else numbers.truncated(flow, it))
+
+
+def _rounding(op: str) -> Callable[..., Value]:
+    def rounded(flow: Flow, value: Value, /) -> Value:
+        return numbers.split(
+            flow, value, lambda it: it if isinstance(it, Int) else _whole(flow, Float(flow.op(op, F64, it.op)))
+        )
+
+    return rounded
+
+
+def _float(flow: Flow, value: Value = ZERO, /) -> Value:
+    if isinstance(value, Text) and str(value.known).lower().lstrip("+-") in ("inf", "infinity", "nan"):
+        return floating(float(value.known))
+    return numbers.as_float(flow, value)
+
+
+def _size_is(name: str) -> Callable[..., Value]:
+    def test(flow: Flow, value: Value, /) -> Value:
+        size = numbers.absolute(flow, numbers.as_float(flow, value))
+        return comparisons.compare(flow, name, size, floating(math.inf))
+
+    return test
+
+
+def _copysign(flow: Flow, size: Value, sign: Value, /) -> Value:
+    return Float(
+        flow.op(
+            "Copysign", F64, numbers.as_float(flow, size).op, flow.op("Canon", F64, numbers.as_float(flow, sign).op)
+        )
+    )
+
+
+def _replace(flow: Flow, record: Value, /, **changes: Value) -> Value:
+    record = expressions.present(flow, record)
+    if not isinstance(record, Ref) or not isinstance(record.ty, RecordType):
+        flow.refuse(f"a record is needed here, not {kind_name(record)}")
+    for name in changes.keys() - record.ty.fields.keys():
+        flow.refuse(f"`{name}` is not a field of {kind_name(record)}")
+    given = {name: changes[name] if name in changes else places.read(flow, record, name) for name in record.ty.fields}
+    return calls.build_record(flow, record.ty, given)
+
+
+def _copy(flow: Flow, value: Value, /) -> Value:
+    value = expressions.present(flow, value)
+    return (
+        sequences.listed(flow, value)
+        if kind_name(value) == "list"
+        else _replace(flow, value)
+        if isinstance(value, Ref)
+        else value
+    )
+
+
+def _deepcopy(flow: Flow, value: Value, /) -> Value:
+    value = expressions.present(flow, value)
+    if isinstance(value, Items):
+        parts = tuple(_deepcopy(flow, part) for part in value.parts)
+        return places.frozen(Items(parts)) if value.kind == "tuple" else Items(parts, "list")
+    if not isinstance(value, Ref):
+        return value
+    aliases.check_read(flow, value)
+    copied = Ref(Root(places.copy_of(flow, value), "local"), (), value.ty)
+    # The copy of a field's list is a plain one.
+    return copied if isinstance(value.ty, RecordType) else places.new_list(flow, copied, places.plain(value.ty))  # type: ignore[arg-type]
+
+
+def _library(flow: Flow, name: Value, *arguments: Value) -> Value:
+    assert isinstance(name, Text)
+    return numbers.call_library(flow, name.known, list(arguments))
+
+
+def _instruction(flow: Flow, name: Value, *arguments: Value) -> Value:
+    assert isinstance(name, Text)
+    op = arith("Rem") if name.known == "Rem" else name.known
+    return Float(flow.op(op, F64, *(numbers.as_float(flow, it).op for it in arguments)))
+
+
+def _is_float(flow: Flow, value: Value) -> Value:
+    return numbers.split(flow, value, lambda it: TRUE if isinstance(it, Float) else FALSE)
+
+
+_TABLE: list[tuple[Any, Callable[..., Value]]] = [
+    (abs, lambda flow, value, /: numbers.split(flow, value, lambda it: numbers.absolute(flow, it))),
+    (all, _inlined(prelude.every)),
+    (any, _inlined(prelude.some)),
+    (bool, lambda flow, value=FALSE, /: comparisons.truth(flow, value)),
+    (divmod, _inlined(prelude.quotient_and_rest)),
+    (enumerate, _enumerate),
+    (float, _float),
+    (int, lambda flow, value=ZERO, /: _whole(flow, value)),
+    (len, _len),
+    (list, lambda flow, items=Items(()), /: sequences.listed(flow, items)),  # noqa: B008
+    (max, functools.partial(_extreme, True)),
+    (min, functools.partial(_extreme, False)),
+    (pow, lambda flow, base, exp: expressions.binary(flow, "Pow", base, exp)),
+    (range, _range),
+    (reversed, _reversed),
+    (round, _round),
+    (sorted, _inlined(prelude.in_order)),
+    (sum, _sum),
+    (zip, _zip),
+    (copy.copy, _copy),
+    (copy.deepcopy, _deepcopy),
+    (dataclasses.replace, _replace),
+    (math.ceil, _rounding("Ceil")),
+    (math.copysign, _copysign),
+    (math.cos, _inlined(prelude.cos)),
+    (math.exp, _inlined(prelude.exp)),
+    (math.fabs, lambda flow, value, /: numbers.absolute(flow, numbers.as_float(flow, value))),
+    (math.floor, _rounding("Floor")),
+    (math.fmod, _inlined(prelude.fmod)),
+    (math.isfinite, _size_is("Lt")),
+    (math.isinf, _size_is("Eq")),
+    (math.isnan, lambda flow, value, /: Bool(flow.op("IsNan", BOOL, numbers.as_float(flow, value).op))),
+    (math.log, _inlined(prelude.log)),
+    (math.log10, _inlined(prelude.log10)),
+    (math.log1p, _inlined(prelude.log1p)),
+    (math.log2, _inlined(prelude.log2)),
+    (math.pow, _inlined(prelude.float_power)),
+    (math.sin, _inlined(prelude.sin)),
+    (math.sqrt, _inlined(prelude.sqrt)),
+    (math.trunc, _rounding("Trunc")),
+    (prelude.library, _library),
+    (prelude.instruction, _instruction),
+    (prelude.is_float, _is_float),
+    (prelude.present, lambda flow, value: expressions.present(flow, value)),
+    (prelude.swap, lambda flow, *arguments: methods.swap(flow, *arguments)),
+    (prelude.byte_count, lambda flow, text: sequences.text_bytes(flow, text)),
+    (prelude.byte_at, lambda flow, text, at: sequences.text_byte(flow, text, at)),
+]
+_CALLABLES = [it for it, _ in _TABLE]
+_FUNCTIONS = {id(it): compile_ for it, compile_ in _TABLE}

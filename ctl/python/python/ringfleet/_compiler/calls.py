@@ -1,0 +1,203 @@
+"""Calls. Every function is inlined, so its parameters take the types of its arguments, and refer to the caller's objects."""
+
+from __future__ import annotations
+
+import ast
+import dataclasses
+import enum
+import inspect
+import sys
+from collections.abc import Callable
+from functools import lru_cache
+from types import FunctionType, MethodType, ModuleType
+from typing import TYPE_CHECKING, Any
+
+from .. import _sources
+from .._checks import checked, default_of
+from .._layouts import RecordType, declaration, encode, record_type
+from . import builtin, context, expressions, methods, places, prelude, sequences, statements
+from .frames import Frame
+from .ir import Const, Operand
+from .liveness import Liveness, assigned
+from .values import CTX, Lazy, Member, Ref, Static, Value, is_plain_enum, kind_name
+
+if TYPE_CHECKING:
+    from .flow import Flow, Label
+
+_DEPTH_MAX = 32
+# These change nothing that a handler can see.
+_HARMLESS = {"__repr__", "__str__", "__hash__", "__format__", "__annotate__", "__annotate_func__"}
+_liveness = lru_cache(maxsize=1024)(Liveness)
+
+
+def call(flow: Flow, node: ast.Call) -> Value:
+    if any(keyword.arg is None for keyword in node.keywords):
+        flow.refuse("`**` cannot unpack arguments; write them one by one")
+    name = node.func.attr if isinstance(node.func, ast.Attribute) else None
+    subject = expressions.present(
+        flow, expressions.evaluate(flow, node.func.value if isinstance(node.func, ast.Attribute) else node.func)
+    )
+    if name and isinstance(subject, Static) and isinstance(subject.it, ModuleType | type):
+        subject, name = expressions.attribute(flow, subject, name), None
+    iterates = name in ("extend", "sort") if name else isinstance(subject, Static) and builtin.iterates(subject.it)
+    key, nodes = flow.hold(subject), [*node.args, *(keyword.value for keyword in node.keywords)]
+    values = expressions.evaluate_all(
+        flow, nodes, expressions.iterable if iterates or flow.frame.is_prelude else expressions.evaluate
+    )
+    arguments = values[: len(node.args)]
+    keywords = {str(it.arg): value for it, value in zip(node.keywords, values[len(node.args) :], strict=True)}
+    subject = flow.take(key)
+    return _method(flow, subject, name, arguments, keywords) if name else apply(flow, subject, arguments, keywords)
+
+
+def _method(flow: Flow, subject: Value, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
+    if subject == CTX:
+        return context.call(flow, name, arguments, keywords)
+    if not isinstance(subject, Member | Ref) or not isinstance(cls := getattr(subject.ty, "cls", None), type):
+        return methods.call(flow, subject, name, arguments, keywords)
+    found = inspect.getattr_static(cls, name, None)
+    if isinstance(found, FunctionType):
+        return inline(flow, found, [subject, *arguments], keywords)
+    if isinstance(subject, Member) and found is not None and not is_plain_enum(subject) and name not in vars(cls):
+        return methods.call(flow, expressions.member_value(flow, subject), name, arguments, keywords)
+    if not isinstance(found, staticmethod | classmethod):
+        flow.refuse(f"{cls.__name__} has no method `{name}`")
+    return apply(flow, Static(getattr(cls, name)), arguments, keywords)
+
+
+def apply(flow: Flow, callee: Value, arguments: list[Value], keywords: dict[str, Value]) -> Value:
+    if isinstance(callee, Lazy) and callee.kind == "lambda":
+        return _lambda(flow, callee, arguments)
+    if not isinstance(callee, Static):
+        flow.refuse(f"{kind_name(callee)} cannot be called")
+    it = callee.it
+    if known := builtin.find(it):
+        return invoke(flow, known, getattr(it, "__name__", ""), arguments, keywords)
+    if declaration(it):
+        return _construct(flow, class_layout(flow, it), arguments, keywords)
+    if isinstance(it, type) and issubclass(it, enum.Enum) and len(arguments) == 1 and "_missing_" not in vars(it):
+        cases = [(expressions.lift(flow, member.value), expressions.lift(flow, member)) for member in it]
+        if isinstance(arguments[0], Member) and arguments[0].ty.cls is it:
+            return arguments[0]
+        return sequences.lookup(flow, arguments[0], cases, lambda: flow.fault("out_of_bounds"))
+    function = it.__func__ if isinstance(it, MethodType) and isinstance(it.__self__, type) else it
+    package = str(getattr(function, "__module__", "")).partition(".")[0]
+    is_library = package in ("numpy", "pandas") or package in sys.stdlib_module_names and package != "__main__"
+    if not isinstance(function, FunctionType) or is_library:
+        flow.refuse(builtin.advice(it))
+    return inline(flow, function, arguments if function is it else [Static(it.__self__), *arguments], keywords)
+
+
+def invoke(
+    flow: Flow, compile_: Callable[..., Value], name: str, arguments: list[Value], keywords: dict[str, Value]
+) -> Value:
+    """Calls a function of the compiler whose parameters after `flow` are those of the Python function that it stands for."""
+    try:
+        inspect.signature(compile_).bind(flow, *arguments, **keywords)
+    except TypeError as error:
+        flow.refuse(f"{name}() in a handler: {error}")
+    return compile_(flow, *arguments, **keywords)
+
+
+def _bind(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str, Value]) -> inspect.BoundArguments:
+    signature = inspect.signature(function, follow_wrapped=False)
+    if any(it.kind in (it.VAR_POSITIONAL, it.VAR_KEYWORD) for it in signature.parameters.values()):
+        advice = "remove its decorator" if hasattr(function, "__wrapped__") else "name its parameters"
+        flow.refuse(f"`{function.__name__}` takes `*` or `**` arguments; {advice}")
+    try:
+        return signature.bind(*arguments, **keywords)
+    except TypeError as error:
+        flow.refuse(f"{function.__name__}(): {error}")
+
+
+def inline(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str, Value] | None = None) -> Value:
+    is_prelude = function.__globals__ is vars(prelude)
+    if not is_prelude and any(frame.function.__code__ is function.__code__ for frame in flow.frames):
+        flow.refuse(f"`{function.__name__}` calls itself; write a loop")
+    if len(flow.frames) > _DEPTH_MAX:
+        flow.refuse(f"calls are nested more than {_DEPTH_MAX} deep")
+    try:
+        source, node = _sources.find(function.__code__)
+    except LookupError as error:
+        flow.refuse(str(error))
+    if inspect.isgeneratorfunction(function):
+        flow.refuse(f"`{function.__name__}` is a generator; return a list")
+    if not is_prelude:
+        flow.findings.lines.setdefault(source, set()).add((_sources.first_line(node), node.end_lineno or node.lineno))
+    bound, liveness = _bind(flow, function, arguments, keywords or {}), _liveness(node)
+
+    def body(end: Label) -> Value:
+        frame = Frame(
+            next(flow.serials), function, source, node, liveness.names, is_prelude, liveness=liveness, on_return=end
+        )
+        with flow.inside(frame):
+            for name, parameter in bound.signature.parameters.items():
+                value = bound.arguments[name] if name in bound.arguments else expressions.lift(flow, parameter.default)
+                flow.variables[frame.serial, name] = value
+            for name in bound.signature.parameters:
+                held = statements.named(flow, flow.variables[frame.serial, name])
+                flow.variables[frame.serial, name] = held
+            return statements.block(flow, node.body)
+
+    return flow.labelled(body)
+
+
+def _lambda(flow: Flow, callee: Lazy, arguments: list[Value]) -> Value:
+    node, parent = callee.code
+    names = list(assigned(node.args))
+    if len(names) != len(arguments) or len(node.args.args) != len(names):
+        flow.refuse("a key function takes one argument")
+    with sequences.scope(flow, parent, node, set(names)) as frame, flow.inside(frame):
+        flow.variables.update({(frame.serial, name): value for name, value in zip(names, arguments, strict=True)})
+        return expressions.evaluate(flow, node.body)
+
+
+def special_method(cls: type) -> FunctionType | None:
+    """One that the user has written, and that CPython would call where compiled code does not."""
+    for name, it in (member for base in cls.__mro__ for member in vars(base).items()):
+        if (
+            not isinstance(it, FunctionType)
+            or not name.startswith("__")
+            or not name.endswith("__")
+            or name in _HARMLESS
+        ):
+            continue
+        package = str(it.__globals__.get("__name__")).partition(".")[0]
+        # Those that `dataclass` writes have no file.
+        if it.__code__.co_filename != "<string>" and package not in (
+            "ringfleet",
+            "dataclasses",
+            "typing",
+            "abc",
+            "enum",
+        ):
+            return it
+    return None
+
+
+def class_layout(flow: Flow, cls: type) -> RecordType:
+    flow.findings.classes[cls] = None
+    return record_type(cls)
+
+
+def _construct(flow: Flow, ty: RecordType, arguments: list[Value], keywords: dict[str, Value]) -> Ref:
+    given = _bind(flow, ty.cls, arguments, keywords).arguments
+    return build_record(flow, ty, given)
+
+
+def build_record(flow: Flow, ty: RecordType, given: dict[str, Value]) -> Ref:
+    operands = places.converted_all(
+        flow, list(given.values()), [ty.fields[name] for name in given], "local", is_plain=False
+    )
+    fields: dict[str, Operand] = dict(zip(given, operands, strict=True))
+    for it in dataclasses.fields(ty.cls):
+        if it.name not in fields:
+            field_type, label = ty.fields[it.name], f"{ty.cls.__name__}.{it.name}"
+            try:
+                first, second = (encode(field_type, checked(field_type, default_of(it), label)) for _ in range(2))
+            except (TypeError, OverflowError) as error:
+                flow.refuse(f"the default of {error}")
+            if first != second or inspect.isbuiltin(it.default_factory):
+                flow.refuse(f"the default of {label} is not always the same; pass a value")
+            fields[it.name] = Const(field_type, first)
+    return places.new_record(flow, ty, fields)

@@ -1,0 +1,306 @@
+"""Expressions."""
+
+from __future__ import annotations
+
+import ast
+import enum
+import inspect
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from types import FunctionType, ModuleType
+from typing import TYPE_CHECKING, Any
+
+from .._layouts import CAPACITY_MAX, U64, FieldError, RecordType, TextType, declaration, enum_type
+from . import calls, comparisons, integers, numbers, places, sequences, statements
+from .ir import Local, const
+from .values import (
+    CTX,
+    FALSE,
+    NONE,
+    TRUE,
+    UNBOUND,
+    Bool,
+    Int,
+    Items,
+    Lazy,
+    Maybe,
+    Member,
+    Ref,
+    Root,
+    Static,
+    Text,
+    Value,
+    as_bool,
+    boolean,
+    floating,
+    integer,
+    kind_name,
+    text,
+)
+
+if TYPE_CHECKING:
+    from .flow import Flow
+
+_UNSUPPORTED: dict[type, str] = {
+    ast.JoinedStr: "f-strings are not supported; send numbers in fields, and format them in the client",
+    ast.Dict: "a dict must be a constant of the module; in the state, use a bounded list of records",
+    ast.DictComp: "a dict must be a constant of the module; in the state, use a bounded list of records",
+    ast.Set: "a set can only follow `in`; write a tuple",
+    ast.SetComp: "sets are not supported; write a list comprehension",
+    ast.Lambda: "a lambda can only be the `key` of min, max, sorted or sort; define a function with `def`",
+    ast.GeneratorExp: "a generator can only be passed to sum, min, max, any, all, list or sorted; write a list comprehension",
+    ast.Starred: "`*` cannot unpack here; write the elements one by one",
+    ast.Await: "a handler cannot wait; send a message, and handle the answer in another handler",
+}
+
+
+def lift(flow: Flow, it: object) -> Value:
+    """A constant."""
+    if isinstance(it, enum.Enum):
+        try:
+            return Member(const(enum_type(type(it)), it))
+        except FieldError as error:
+            flow.refuse(error.cause)
+    if type(it) is bool:
+        return boolean(it)
+    if type(it) is int:
+        return integer(it, is_literal=True)
+    if type(it) is float:
+        return floating(it)
+    if type(it) is str:
+        return text(it)
+    if type(it) is range:
+        return sequences.new_range(flow, integer(it.start), integer(it.stop), integer(it.step))
+    if type(it) is tuple or isinstance(it, list):
+        return Items(tuple(lift(flow, part) for part in it), "tuple" if isinstance(it, tuple) else "frozen")
+    if declaration(type(it)):
+        ty = calls.class_layout(flow, type(it))
+        return Ref(Root(flow.put(Local(ty), {"Use": const(ty, it)}), "constant"), (), ty)
+    return Static(it)
+
+
+def entries(flow: Flow, table: dict[Any, Any]) -> list[tuple[Value, Value]]:
+    if type(table) is not dict:
+        flow.refuse(f"{type(table).__name__} is not supported; use a plain dict")
+    return [(lift(flow, key), lift(flow, value)) for key, value in table.items()]
+
+
+def present(flow: Flow, value: Value) -> Value:
+    """Faults where CPython would raise because the value is None."""
+    if isinstance(value, Maybe):
+        flow.fault_if(value.is_absent, "out_of_bounds")
+        return value.value
+    return value
+
+
+def by_member(flow: Flow, member: Member, of: Callable[[Any], object]) -> Value:
+    members = list(member.ty.cls) if member.known is None else [member.known]
+    results = [lift(flow, of(it)) for it in members]
+    if all(result == results[0] for result in results):
+        return results[0]
+    if all(result == integer(member.ty.numbers[it]) for it, result in zip(members, results, strict=True)):
+        return Int(flow.op("Cast", member.ty.number, member.op), 0, max(member.ty.numbers.values()))
+    cases = [(lift(flow, it), result) for it, result in zip(members, results, strict=True)]
+    return sequences.lookup(flow, member, cases[:-1], lambda: results[-1])
+
+
+def member_value(flow: Flow, member: Member) -> Value:
+    return by_member(flow, member, lambda it: it.value)
+
+
+def evaluate(flow: Flow, node: ast.expr) -> Value:
+    with flow.at(node):
+        value = _evaluate(flow, node)
+        if isinstance(value, Lazy) and value.kind != "range" and not flow.frame.is_prelude:
+            flow.refuse(f"the result of `{value.kind}` can only be iterated; write it in the `for` statement")
+        return value
+
+
+def iterable(flow: Flow, node: ast.expr) -> Value:
+    """An expression whose value is iterated once, or a key function."""
+    with flow.at(node):
+        if isinstance(node, ast.GeneratorExp):
+            return sequences.generator(flow, node)
+        return Lazy("lambda", (), (node, flow.frame)) if isinstance(node, ast.Lambda) else _evaluate(flow, node)
+
+
+def evaluate_all(
+    flow: Flow, nodes: Sequence[ast.expr | None], each: Callable[[Flow, ast.expr], Value] = evaluate
+) -> list[Value]:
+    """From left to right."""
+    keys = [flow.hold(NONE if node is None else each(flow, node)) for node in nodes]
+    return [flow.take(key) for key in keys]
+
+
+def condition(flow: Flow, node: ast.expr) -> Bool:
+    """Only the truth of an expression, so that the operands of `and` and `or` may differ in type."""
+    with flow.at(node):
+        match node:
+            case ast.BoolOp(values=[first, *rest]):
+                head = condition(flow, first)
+                if not rest:
+                    return head
+                tail = ast.copy_location(ast.BoolOp(node.op, rest), node)
+                if isinstance(node.op, ast.And):
+                    return as_bool(flow.choose(head, lambda: condition(flow, tail), lambda: FALSE))
+                return as_bool(flow.choose(head, lambda: TRUE, lambda: condition(flow, tail)))
+        return comparisons.truth(flow, evaluate(flow, node))
+
+
+def _evaluate(flow: Flow, node: ast.expr) -> Value:
+    match node:
+        case ast.Constant():
+            return lift(flow, node.value)
+        case ast.Name():
+            return _variable(flow, node.id)
+        case ast.Attribute():
+            return attribute(flow, evaluate(flow, node.value), node.attr)
+        case ast.Subscript(slice=ast.Slice() as bounds):
+            value, *ends = evaluate_all(flow, [node.value, bounds.lower, bounds.upper, bounds.step])
+            return sequences.sliced(flow, value, ends)
+        case ast.Subscript():
+            return sequences.subscript(flow, *evaluate_all(flow, [node.value, node.slice]))
+        case ast.Tuple():
+            return places.frozen(Items(tuple(evaluate_all(flow, node.elts))))
+        case ast.List():
+            return Items(tuple(evaluate_all(flow, node.elts)), "list")
+        case ast.ListComp():
+            return sequences.listed(flow, sequences.generator(flow, node))
+        case ast.BinOp():
+            return _masked(flow, node) or binary(
+                flow, type(node.op).__name__, *evaluate_all(flow, [node.left, node.right])
+            )
+        case ast.UnaryOp():
+            return _unary(flow, node)
+        case ast.BoolOp():
+            return _short_circuit(flow, isinstance(node.op, ast.And), node.values)
+        case ast.Compare():
+            return _chain(flow, evaluate(flow, node.left), list(zip(node.ops, node.comparators, strict=True)))
+        case ast.IfExp():
+            return flow.choose(
+                condition(flow, node.test), lambda: evaluate(flow, node.body), lambda: evaluate(flow, node.orelse)
+            )
+        case ast.NamedExpr():
+            statements.assign(flow, node.target, evaluate(flow, node.value))
+            return _variable(flow, node.target.id)
+        case ast.Call():
+            return calls.call(flow, node)
+    flow.refuse(_UNSUPPORTED.get(type(node), "this expression is not supported in a handler"))
+
+
+def _variable(flow: Flow, name: str) -> Value:
+    if frame := flow.frame.owner(name):
+        value = flow.usable(flow.variables.get((frame.serial, name), UNBOUND), f"`{name}`")
+        if isinstance(value, Maybe) and value.is_unbound:
+            flow.variables[frame.serial, name] = value = present(flow, value)
+        return value
+    try:
+        return lift(flow, flow.frame.outer_value(name))
+    except LookupError:
+        flow.refuse(f"name `{name}` is not defined")
+
+
+def attribute(flow: Flow, value: Value, name: str) -> Value:
+    match value := present(flow, value):
+        case Ref(ty=RecordType() as ty) if name in ty.fields:
+            return places.read(flow, value, name)
+        case Ref(ty=RecordType() as ty):
+            owner: Any = ty.cls
+        case Member() if name in ("name", "value"):
+            return by_member(flow, value, lambda it: getattr(it, name))
+        case Member():
+            owner = value.ty.cls
+        case Static(it=ModuleType() | type()) if hasattr(value.it, name):
+            return lift(flow, getattr(value.it, name))
+        case _:
+            advice = f"; write `ctx.{name}()`" if value == CTX else ""
+            flow.refuse(f"{kind_name(value)} has no attribute `{name}` that a handler can read{advice}")
+    found = inspect.getattr_static(owner, name, None)
+    if isinstance(found, property) and isinstance(found.fget, FunctionType):
+        return calls.inline(flow, found.fget, [value])
+    if found is None or hasattr(found, "__get__"):
+        advice = "declare it in the class, with its type" if found is None else "call it"
+        flow.refuse(f"`{name}` is not a field of {owner.__name__}; {advice}")
+    return lift(flow, found)
+
+
+def binary(flow: Flow, name: str, a: Value, b: Value) -> Value:
+    a, b = present(flow, a), present(flow, b)
+    if numbers.is_number(a) and numbers.is_number(b) and name != "MatMult":
+        return numbers.binary(flow, name, a, b)
+    match name, a, b:
+        case "Add", Text(), Text():
+            return Text(places.joined_text(flow, TextType(min(a.capacity + b.capacity, CAPACITY_MAX)), a, b))
+        case "Add", Items(), Items() if kind_name(a) == kind_name(b):
+            return Items(a.parts + b.parts, "tuple" if a.kind == "tuple" else "list")
+        case ("Mult", Items() as items, Int(known=int(times))) | ("Mult", Int(known=int(times)), Items() as items) if (
+            times <= CAPACITY_MAX
+        ):
+            # The same inner list would stand several times.
+            return Items(tuple(map(places.frozen, items.parts)) * times, "tuple" if items.kind == "tuple" else "list")
+    advice = "; use `extend`, or a constant length" if "list" in (kind_name(a), kind_name(b)) else ""
+    flow.refuse(f"`{numbers.SYMBOLS[name]}` is not supported for {kind_name(a)} and {kind_name(b)}{advice}")
+
+
+def _unary(flow: Flow, node: ast.UnaryOp) -> Value:
+    if isinstance(node.op, ast.Not):
+        return flow.negation(condition(flow, node.operand))
+    value = numbers.number(flow, evaluate(flow, node.operand))
+    if isinstance(node.op, ast.Invert):
+        return integers.binary(flow, "Sub", integer(-1, is_literal=True), numbers.as_int(flow, value))
+    return numbers.split(flow, value, lambda it: numbers.negative(flow, it)) if isinstance(node.op, ast.USub) else value
+
+
+def _short_circuit(flow: Flow, is_and: bool, nodes: list[ast.expr]) -> Value:
+    first = evaluate(flow, nodes[0])
+    if len(nodes) == 1:
+        return first
+    is_true = comparisons.truth(flow, first)
+    if is_and:
+        return flow.choose(is_true, lambda: _short_circuit(flow, is_and, nodes[1:]), lambda: first)
+    kept = first.value if isinstance(first, Maybe) else first
+    return flow.choose(is_true, lambda: kept, lambda: _short_circuit(flow, is_and, nodes[1:]))
+
+
+def _chain(flow: Flow, left: Value, links: list[tuple[ast.cmpop, ast.expr]]) -> Value:
+    (op, node), key = links[0], flow.hold(left)
+    if isinstance(op, ast.In | ast.NotIn) and isinstance(node, ast.Set) and len(links) == 1:
+        node = ast.copy_location(ast.Tuple(node.elts, ast.Load()), node)
+    right = evaluate(flow, node)
+    holds = comparisons.compare(flow, type(op).__name__, flow.take(key), right)
+    return flow.choose(holds, lambda: _chain(flow, right, links[1:]), lambda: FALSE) if links[1:] else holds
+
+
+def _masked(flow: Flow, node: ast.BinOp) -> Value | None:
+    """`(h * 31 + x) & MASK` needs only the lower 64 bits of what is masked, so that does not overflow."""
+    if not isinstance(node.op, ast.BitAnd | ast.Mod) or not isinstance(node.left, ast.BinOp):
+        return None
+    if not all(
+        isinstance(it, ast.Constant | ast.Name | ast.BinOp | ast.operator | ast.Load) for it in ast.walk(node.right)
+    ):
+        return None
+    found: list[Value] = []
+    flow.try_out(lambda: found.append(evaluate(flow, node.right)))
+    if not found or not isinstance(found[0], Int) or found[0].known is None:
+        return None
+    mask = found[0].known - isinstance(node.op, ast.Mod)
+    if not 0 <= mask <= U64.hi or isinstance(node.op, ast.Mod) and (mask + 1).bit_count() != 1:
+        return None
+    found.clear()
+    flow.try_out(lambda: found.append(_lower_bits(flow, node.left)))
+    if not found or not isinstance(found[0], Int):
+        return None
+    masked = integers.binary(flow, "BitAnd", numbers.as_int(flow, _lower_bits(flow, node.left)), integer(mask))
+    return replace(masked, is_wide=masked.hi > U64.hi >> 1)
+
+
+def _lower_bits(flow: Flow, node: ast.expr) -> Value:
+    """None, as a value, if it is not all integers."""
+    if not isinstance(node, ast.BinOp):
+        return evaluate(flow, node)
+    name = type(node.op).__name__
+    is_shift = name == "LShift" and isinstance(node.right, ast.Constant) and node.right.value in range(64)
+    if name not in ("Add", "Sub", "Mult", "BitAnd", "BitOr", "BitXor") and not is_shift:
+        return evaluate(flow, node)
+    a, b = _lower_bits(flow, node.left), _lower_bits(flow, node.right)
+    return integers.wrapped(flow, name, a, b) if isinstance(a, Int) and isinstance(b, Int) else NONE

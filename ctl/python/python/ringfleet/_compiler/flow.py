@@ -1,0 +1,260 @@
+"""The state of one handler's compilation: its statements so far, its variables, and its branches and loops."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import NoReturn, TypeAlias
+
+from .._layouts import BOOL, U8, Layout
+from .._sources import Source
+from . import joins
+from .frames import Frame, Node, Position, refusal
+from .ir import Block, Fault, Local, Operand, Stmt, Unreached, arith, const, whole
+from .values import NONE, UNBOUND, Bool, Unusable, Value, boolean
+
+# A frame's serial number and a name. Values that the compiler holds have a number of their own.
+Key: TypeAlias = tuple[int, str]
+Variables: TypeAlias = dict[Key, Value]
+
+_RESULT: Key = (-1, "")
+
+
+@dataclass(eq=False)
+class Label:
+    """The end of a block, to which paths can jump. Variables with later serial numbers end there."""
+
+    serial: int
+    block: Block = field(default_factory=Block)
+
+
+@dataclass(frozen=True)
+class _Edge:
+    """A path to a label. `copies` is its last block before the jump."""
+
+    label: Label
+    origin: Block
+    copies: Block
+    variables: Variables
+
+
+@dataclass
+class Findings:
+    """What all handlers of a class have in common. `lines` has the ranges of source that they use."""
+
+    # The variables around the class.
+    names: dict[str, object]
+    lines: dict[Source, set[tuple[int, int]]] = field(default_factory=dict)
+    classes: dict[type, None] = field(default_factory=dict)
+    # The types of objects that are changed in place, and of those that are stored a second time.
+    changed: dict[Layout, list[Position]] = field(default_factory=dict)
+    shared: dict[Layout, list[Position]] = field(default_factory=dict)
+
+
+class Flow:
+    def __init__(self, findings: Findings, site: tuple[Source, int]) -> None:
+        self.findings, self._site = findings, site
+        self.block = Block()
+        self.variables: Variables = {}
+        self.frames: list[Frame] = []
+        # The most iterations of each loop that is open.
+        self.trips: list[int] = []
+        self.serials = itertools.count()
+        self._edges: list[_Edge] = []
+
+    @property
+    def frame(self) -> Frame:
+        return self.frames[-1]
+
+    def positions(self) -> list[Position]:
+        """The user's calls that lead here."""
+        frames = [frame for frame in self.frames if not frame.is_prelude]
+        shown = (
+            frame for frame, inner in zip(frames, [*frames[1:], None], strict=False) if not (inner and inner.parent)
+        )
+        return [Position(frame.source, frame.node, frame.function.__name__) for frame in shown]
+
+    def refuse(self, cause: str) -> NoReturn:
+        raise refusal(cause, self.positions())
+
+    @contextmanager
+    def at(self, node: Node) -> Iterator[None]:
+        frame, before = self.frame, self.frame.node
+        frame.node = node
+        try:
+            yield
+        finally:
+            frame.node = before
+
+    @contextmanager
+    def inside(self, frame: Frame) -> Iterator[None]:
+        self.frames.append(frame)
+        try:
+            yield
+        finally:
+            self.frames.pop()
+
+    def forget(self, serial: int) -> None:
+        self.variables = {key: value for key, value in self.variables.items() if key[0] != serial}
+
+    def hold(self, value: Value) -> Key:
+        """Keeps a value among the variables, where it follows what happens to its memory, until `take`."""
+        key = (next(self.serials), "")
+        self.variables[key] = value
+        return key
+
+    def take(self, key: Key) -> Value:
+        return self.usable(self.variables.pop(key))
+
+    def usable(self, value: Value, name: str = "this value") -> Value:
+        if isinstance(value, Unusable):
+            self.refuse(f"{name} {value.cause}")
+        return value
+
+    def emit(self, kind: object) -> None:
+        frame = next((frame for frame in reversed(self.frames) if not frame.is_prelude), None)
+        self.block.items.append(Stmt((frame.source, frame.node.lineno) if frame else self._site, kind))
+
+    def put(self, local: Local, value: object) -> Local:
+        self.emit({"Set": {"to": whole(local), "value": value}})
+        return local
+
+    def op(self, op: object, ty: Layout, *operands: Operand) -> Local:
+        return self.put(Local(ty), {"Op": [op, list(operands)]})
+
+    def negation(self, value: Bool) -> Bool:
+        return Bool(self.op("Not", BOOL, value.op)) if value.known is None else boolean(not value.known)
+
+    def fault(self, fault: Fault) -> NoReturn:
+        if fault != "out_of_bounds":
+            self.op(
+                arith("Sub" if fault == "overflow" else "Div"), U8, *(const(U8, it) for it in (0, fault == "overflow"))
+            )
+        self.emit("Unreachable")
+        raise Unreached
+
+    def fault_if(self, condition: Bool, fault: Fault) -> None:
+        self.choose(condition, lambda: self.fault(fault), lambda: NONE)
+
+    @contextmanager
+    def _into(self, block: Block) -> Iterator[None]:
+        before, self.block = self.block, block
+        try:
+            yield
+        finally:
+            self.block = before
+
+    def _arrive(self, label: Label, value: Value) -> None:
+        variables = {key: it for key, it in self.variables.items() if key[0] < label.serial}
+        self._edges.append(_Edge(label, self.block, Block(), {**variables, _RESULT: value}))
+        self.block.items.append(self._edges[-1].copies)
+
+    def leave(self, label: Label, value: Value = NONE) -> NoReturn:
+        self._arrive(label, value)
+        self.emit({"Leave": label.block})
+        raise Unreached
+
+    def _meet(self, label: Label) -> Value:
+        edges = [edge for edge in self._edges if edge.label is label]
+        self._edges = [edge for edge in self._edges if edge.label is not label]
+        if not edges:
+            raise Unreached
+        merged, templates = dict(edges[0].variables), Variables()
+        keys = {key: None for edge in edges for key in edge.variables}
+        differing = [key for key in keys if any(it.variables.get(key) is not merged.get(key) for it in edges)]
+        moves = joins.movable(edge.variables for edge in edges) if differing else set()
+        for key in differing:
+            templates[key] = edges[0].variables.get(key, UNBOUND)
+            for edge in edges[1:]:
+                templates[key] = joins.join(templates[key], edge.variables.get(key, UNBOUND), moves)
+            merged[key] = joins.instantiate(templates[key])
+        for edge in edges:
+            with self._into(edge.copies):
+                for local, operand in self._copies(templates, merged, edge.variables):
+                    self.put(local, {"Use": operand})
+        self.variables = merged
+        return self.usable(merged.pop(_RESULT))
+
+    def _copies(self, templates: Variables, targets: Variables, values: Variables) -> list[tuple[Local, Operand]]:
+        each = (joins.assign(self, it, targets[key], values.get(key, UNBOUND)) for key, it in templates.items())
+        return [(local, operand) for copies in each for local, operand in copies if local is not operand]
+
+    def choose(self, condition: Bool, then: Callable[[], Value], otherwise: Callable[[], Value]) -> Value:
+        if condition.known is not None:
+            return then() if condition.known else otherwise()
+        label, before, blocks = Label(next(self.serials)), self.variables, (Block(), Block())
+        self.emit({"If": {"cond": condition.op, "then": blocks[0], "otherwise": blocks[1]}})
+        for block, branch in zip(blocks, (then, otherwise), strict=True):
+            self.variables = dict(before)
+            with self._into(block), suppress(Unreached):
+                self._arrive(label, branch())
+        return self._meet(label)
+
+    def labelled(self, body: Callable[[Label], Value]) -> Value:
+        """Compiles a block that `leave` can end. Its value is that of `body`, or what `leave` was given."""
+        label, jumps = Label(next(self.serials)), 0
+        with self._into(label.block), suppress(Unreached):
+            self._arrive(label, body(label))
+            jumps = -1
+        edges = [edge for edge in self._edges if edge.label is label]
+        jumps += len(edges)
+        if jumps == len(edges) == 1 and edges[0].origin is label.block:
+            label.block.items.pop()
+        elif jumps:
+            self.emit({"Block": label.block})
+            return self._meet(label)
+        self.block.items.append(label.block)
+        return self._meet(label)
+
+    def try_out(self, body: Callable[[], object]) -> None:
+        """Compiles something only to learn from it."""
+        variables, edges = dict(self.variables), list(self._edges)
+        with self._into(Block()), suppress(Unreached):
+            body()
+        self.variables, self._edges = variables, edges
+
+    def loop(self, head: Callable[[], Bool], body: Callable[[], object]) -> None:
+        """Compiles both again until the variables at the end of the body fit those at the head."""
+        entry, edges, templates = self.variables, list(self._edges), Variables()
+        while True:
+            self._edges = list(edges)
+            start = entry | {key: joins.instantiate(it) for key, it in templates.items()}
+            self.variables, before, head_block, body_block = dict(start), Block(), Block(), Block()
+            with self._into(before):
+                for local, operand in self._copies(templates, start, entry):
+                    self.put(local, {"Use": operand})
+            condition = end = None
+            with self._into(head_block), suppress(Unreached):
+                condition = head()
+            if condition is None or condition.known is False:
+                self.block.items += [before, head_block]
+                if condition is None:
+                    raise Unreached
+                return
+            after, serial = dict(self.variables), next(self.serials)
+            with self._into(body_block), suppress(Unreached):
+                body()
+                end = {key: it for key, it in self.variables.items() if key[0] < serial}
+            if end is None or not self._widen(templates, entry, start, end):
+                break
+        with self._into(body_block):
+            # All are read before any is written.
+            copies = self._copies(templates, start, end) if end is not None else []
+            for local, read in [(local, self.put(Local(local.ty), {"Use": operand})) for local, operand in copies]:
+                self.put(local, {"Use": read})
+        self.block.items.append(before)
+        self.emit({"Loop": {"head": head_block, "cond": None if condition.known else condition.op, "body": body_block}})
+        self.variables = after
+        if condition.known:
+            raise Unreached
+
+    @staticmethod
+    def _widen(templates: Variables, entry: Variables, start: Variables, end: Variables) -> bool:
+        """Returns whether a template has changed."""
+        moves, before = joins.movable([entry, end]), dict(templates)
+        for key, value in end.items():
+            if value != start.get(key):
+                templates[key] = joins.join(templates.get(key, entry.get(key, UNBOUND)), value, moves, widens=True)
+        return templates != before

@@ -1,0 +1,74 @@
+"""The functions that are being compiled, and refusals that show them as a traceback does."""
+
+from __future__ import annotations
+
+import ast
+import builtins
+from dataclasses import dataclass
+from types import FunctionType
+from typing import TYPE_CHECKING
+
+from .._errors import CompileError
+from .._sources import Source
+
+if TYPE_CHECKING:
+    from .flow import Label
+    from .liveness import Liveness
+
+Node = ast.stmt | ast.expr | ast.pattern
+
+
+@dataclass(frozen=True)
+class Position:
+    source: Source
+    node: Node
+    within: str
+
+    def __str__(self) -> str:
+        node, raw = self.node, self.source.lines[self.node.lineno - 1].rstrip().encode()
+        # Columns count bytes.
+        start, end = (
+            len(raw[:at].decode())
+            for at in (node.col_offset, node.end_col_offset if node.end_lineno == node.lineno else None)
+        )
+        line = raw.decode()
+        marks = " " * (start - len(line) + len(line.lstrip())) + "^" * (end - start)
+        return f'  File "{self.source.name}", line {node.lineno}, in {self.within}\n    {line.lstrip()}\n    {marks}'
+
+
+def refusal(cause: str, positions: list[Position]) -> CompileError:
+    if not positions:
+        return CompileError(cause)
+    return CompileError("\n".join([cause, *map(str, positions)]), positions[-1].source.name, positions[-1].node.lineno)
+
+
+@dataclass(eq=False)
+class Frame:
+    """An inlined call, or a comprehension or lambda in its `parent`. `serial` is the first half of its variables' keys."""
+
+    serial: int
+    function: FunctionType
+    source: Source
+    node: Node
+    names: set[str]
+    is_prelude: bool
+    parent: Frame | None = None
+    liveness: Liveness | None = None
+    on_return: Label | None = None
+    on_break: Label | None = None
+    on_continue: Label | None = None
+
+    def owner(self, name: str) -> Frame | None:
+        """The frame in which this is a local variable."""
+        return self if name in self.names else self.parent and self.parent.owner(name)
+
+    def outer_value(self, name: str) -> object:
+        """Raises LookupError."""
+        function = self.function
+        cell = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)).get(name)
+        if cell is None:
+            return function.__globals__[name] if name in function.__globals__ else vars(builtins)[name]
+        try:
+            return cell.cell_contents
+        except ValueError:
+            raise LookupError(name) from None

@@ -1,0 +1,239 @@
+"""The value of a variable where paths meet.
+
+`join` gives a template, whose new parts have no locals yet. `instantiate` makes those, and `assign` fills them on each path.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from .._layouts import BOOL, F64, ListType, TextType
+from . import aliases, integers, numbers, places
+from .ir import Local, Operand, zeroes
+from .values import (
+    DEAD,
+    FALSE,
+    NONE,
+    TRUE,
+    UNBOUND,
+    Bool,
+    Float,
+    Int,
+    Items,
+    Lazy,
+    Maybe,
+    Member,
+    Mixed,
+    Ref,
+    Root,
+    Scalar,
+    Share,
+    Text,
+    Unusable,
+    Value,
+    holder,
+    is_plain_enum,
+    kind_name,
+    limits,
+    refs,
+)
+
+if TYPE_CHECKING:
+    from .flow import Flow, Variables
+
+
+class _OpenLocal(Local):
+    """Stands for a local that `instantiate` will make."""
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _OpenLocal) and self.ty == other.ty
+
+    def __hash__(self) -> int:
+        return hash(self.ty)
+
+
+_COPY = Root(Local(BOOL), "local")
+_FLAG = Bool(_OpenLocal(BOOL))
+
+
+def movable(paths: Iterable[Variables]) -> set[Root]:
+    """The local roots that have one name on each of these paths, so that a copy can take their place."""
+    counts = [Counter(ref.root for value in variables.values() for ref in refs(value)) for variables in paths]
+    roots = {root for count in counts for root in count if root.kind == "local" and not root.is_taken}
+    return {root for root in roots if all(count[root] <= 1 for count in counts)} | {_COPY}
+
+
+def join(a: Value, b: Value, moves: set[Root], *, widens: bool = False) -> Value:
+    """With `widens`, a range that has grown beyond that of `a` grows to its limit, so that a loop's passes end."""
+    if a == b:
+        return a
+    if DEAD in (a, b):
+        return DEAD
+    for side in (a, b):
+        if isinstance(side, Unusable) and side != UNBOUND:
+            return side
+    for absent in (UNBOUND, NONE):
+        is_unbound = absent == UNBOUND
+        if any(it == absent or isinstance(it, Maybe) and it.is_unbound == is_unbound for it in (a, b)):
+            a, b = (it.value if isinstance(it, Maybe) and it.is_unbound == is_unbound else it for it in (a, b))
+            inner = _opened(b if a == absent else a, moves) if absent in (a, b) else join(a, b, moves, widens=widens)
+            return inner if isinstance(inner, Unusable) else Maybe(_FLAG, inner, is_unbound)
+    joined = _join_present(a, b, moves, widens)
+    return joined or Unusable(f"is {kind_name(a)} on one path and {kind_name(b)} on another; give it one type")
+
+
+def _opened(value: Value, moves: set[Root]) -> Value:
+    """The template of a value that one path lacks, and so has not computed."""
+    match value:
+        case Int() if value.op is not None:
+            return replace(value, op=_OpenLocal(holder(value.lo, value.hi)))
+        case Scalar() if isinstance(value.op, Local):
+            return replace(value, op=_OpenLocal(value.op.ty))
+        case Mixed():
+            return Mixed(_FLAG, _int(_opened(value.as_int, moves)), Float(_OpenLocal(F64)))
+        case Maybe():
+            return Maybe(_FLAG, _opened(value.value, moves), value.is_unbound)
+        case Items() | Lazy():
+            return replace(value, parts=tuple(_opened(part, moves) for part in value.parts))
+        case Ref() if value.root.kind in ("state", "message"):
+            return replace(
+                value, steps=tuple(it if isinstance(it, str) else _int(_opened(it, moves)) for it in value.steps)
+            )
+        case Ref():
+            return Ref(_COPY, (), value.ty, _shares_of_copy(value, moves))
+    return value
+
+
+def _int(value: Value) -> Int:
+    assert isinstance(value, Int)
+    return value
+
+
+def _int_part(value: Value) -> Int | None:
+    match value:
+        case Mixed():
+            return value.as_int
+        case Bool():
+            return Int(value.op, 0, 1)
+        case Member() if issubclass(value.ty.cls, int) and not is_plain_enum(value):
+            values = [member.value for member in value.ty.cls]
+            return Int(value.op, min(values), max(values))
+    return value if isinstance(value, Int) else None
+
+
+def _join_ints(a: Int, b: Int, widens: bool) -> Int:
+    lo, hi, is_wide = min(a.lo, b.lo), max(a.hi, b.hi), a.is_wide or b.is_wide
+    if widens:
+        lo = lo if lo == a.lo else 0 if lo >= 0 else limits(is_wide)[0]
+        hi = hi if hi == a.hi else limits(is_wide)[1]
+    return Int(None if lo == hi else _OpenLocal(holder(lo, hi)), lo, hi, is_wide)
+
+
+def _join_present(a: Value, b: Value, moves: set[Root], widens: bool) -> Value | None:
+    match a, b:
+        case Text(), Text():
+            return Text(_OpenLocal(TextType(max(a.capacity, b.capacity))))
+        case Scalar(), Scalar() if a.op.ty == b.op.ty:
+            return replace(a, op=_OpenLocal(a.op.ty))
+        case Ref(), Ref():
+            return _join_refs(a, b, moves, widens)
+        case (Items() | Lazy(kind="range"), Items() | Lazy(kind="range")) if (a.kind, len(a.parts)) == (
+            b.kind,
+            len(b.parts),
+        ):
+            parts = tuple(join(x, y, moves, widens=widens) for x, y in zip(a.parts, b.parts, strict=True))
+            return next((part for part in parts if isinstance(part, Unusable)), replace(a, parts=parts))
+    ints = [part for it in (a, b) if (part := _int_part(it))]
+    if not ints or not all(_int_part(it) or isinstance(it, Float) for it in (a, b)):
+        return None
+    joined = _join_ints(ints[0], ints[-1], widens)
+    return (
+        Mixed(_FLAG, joined, Float(_OpenLocal(F64))) if any(isinstance(it, Float | Mixed) for it in (a, b)) else joined
+    )
+
+
+def _join_refs(a: Ref, b: Ref, moves: set[Root], widens: bool) -> Ref | None:
+    if a.ty != b.ty or isinstance(a.ty, ListType) and isinstance(b.ty, ListType) and a.ty.is_plain != b.ty.is_plain:
+        return None
+    if (a.root, a.path) != (b.root, b.path):
+        return Ref(_COPY, (), a.ty, _shares_of_copy(a, moves) | _shares_of_copy(b, moves))
+    pairs = zip(a.steps, b.steps, strict=True)
+    steps = tuple(x if x == y or isinstance(x, str) else _join_ints(x, _int(y), widens) for x, y in pairs)  # type: ignore[arg-type]
+    return Ref(a.root, steps, a.ty, a.shares | b.shares)
+
+
+def _shares_of_copy(ref: Ref, moves: set[Root]) -> frozenset[Share]:
+    return ref.shares if ref.root in moves and not ref.steps else aliases.shares_of_copy(ref)
+
+
+def instantiate(template: Value) -> Value:
+    match template:
+        case Int(op=_OpenLocal() as op) | Scalar(op=_OpenLocal() as op):
+            return replace(template, op=Local(op.ty))
+        case Mixed():
+            return Mixed(Bool(Local(BOOL)), _int(instantiate(template.as_int)), Float(Local(F64)))
+        case Maybe():
+            return Maybe(Bool(Local(BOOL)), instantiate(template.value), template.is_unbound)
+        case Items() | Lazy():
+            return replace(template, parts=tuple(map(instantiate, template.parts)))
+        case Ref() if template.root is _COPY:
+            return replace(template, root=Root(Local(template.ty), "local"))
+        case Ref():
+            return replace(
+                template, steps=tuple(it if isinstance(it, str) else _int(instantiate(it)) for it in template.steps)
+            )
+    return template
+
+
+def assign(flow: Flow, template: Value, target: Value, value: Value | None) -> list[tuple[Local, Operand]]:
+    """The copies that give `target` this value. Without one, its locals get zeroes."""
+    match template, target:
+        case Int(op=_OpenLocal()), Int(op=Local() as local):
+            return [
+                (
+                    local,
+                    zeroes(local.ty)
+                    if value is None
+                    else integers.operand(flow, numbers.as_int(flow, value), local.ty),
+                )
+            ]
+        case Scalar(op=_OpenLocal()), Scalar(op=Local() as local):
+            if isinstance(value, Text):
+                return [(local, places.converted(flow, value, local.ty))]
+            return [(local, value.op if isinstance(value, Scalar) else zeroes(local.ty))]
+        case Mixed(), Mixed():
+            parts: tuple[Value | None, ...] = (FALSE, value, None)
+            if isinstance(value, Mixed | Float):
+                parts = (
+                    (value.is_float, value.as_int, value.as_float) if isinstance(value, Mixed) else (TRUE, None, value)
+                )
+            templates, targets = ((it.is_float, it.as_int, it.as_float) for it in (template, target))
+            return _assign_all(flow, templates, targets, parts)
+        case Maybe(), Maybe():
+            if isinstance(value, Maybe) and value.is_unbound == target.is_unbound:
+                parts = (value.is_absent, value.value)
+            else:
+                parts = (TRUE, None) if value in (None, UNBOUND if target.is_unbound else NONE) else (FALSE, value)
+            return _assign_all(flow, (_FLAG, template.value), (target.is_absent, target.value), parts)
+        case Items() | Lazy(), Items() | Lazy():
+            parts = value.parts if isinstance(value, Items | Lazy) else (None,) * len(target.parts)
+            return _assign_all(flow, template.parts, target.parts, parts)
+        case Ref(), Ref() if template.root is _COPY:
+            return [(target.root.local, places.copy_of(flow, value) if isinstance(value, Ref) else zeroes(target.ty))]
+        case Ref(), Ref():
+            steps = value.steps if isinstance(value, Ref) else (None,) * len(target.steps)
+            triples = zip(template.steps, target.steps, steps, strict=True)
+            indices = [
+                (x, y, z) for x, y, z in triples if isinstance(x, Int) and isinstance(y, Int) and not isinstance(z, str)
+            ]
+            return [copy for index in indices for copy in assign(flow, *index)]
+    return []
+
+
+def _assign_all(
+    flow: Flow, templates: tuple[Value, ...], targets: tuple[Value, ...], parts: tuple[Value | None, ...]
+) -> list[tuple[Local, Operand]]:
+    return [copy for triple in zip(templates, targets, parts, strict=True) for copy in assign(flow, *triple)]

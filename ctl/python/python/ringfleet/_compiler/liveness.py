@@ -1,0 +1,72 @@
+"""Which variables a function has, and after which statements each is still read."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator
+
+
+def assigned(node: ast.AST) -> Iterator[str]:
+    """The names that a piece of syntax binds in its own scope."""
+    match node:
+        case ast.Name(ctx=ast.Store()):
+            yield node.id
+        case ast.arg():
+            yield node.arg
+        case ast.MatchAs(name=str(name)):
+            yield name
+    for child in ast.iter_child_nodes(node):
+        if not isinstance(child, ast.Lambda) and not (isinstance(node, ast.comprehension) and child is node.target):
+            yield from assigned(child)
+
+
+def _read(*nodes: ast.AST | None) -> set[str]:
+    names = (it for node in nodes if node for it in ast.walk(node) if isinstance(it, ast.Name))
+    return {name.id for name in names if isinstance(name.ctx, ast.Load)}
+
+
+def _stored(*targets: ast.expr) -> set[str]:
+    names = (it for target in targets for it in ast.walk(target) if isinstance(it, ast.Name))
+    return {name.id for name in names if isinstance(name.ctx, ast.Store)}
+
+
+class Liveness:
+    def __init__(self, function: ast.FunctionDef) -> None:
+        self.names = set(assigned(function))
+        self.after: dict[ast.stmt, set[str]] = {}
+        self._block(function.body, set(), (set(), set()))
+
+    def _block(self, body: list[ast.stmt], live: set[str], jumps: tuple[set[str], set[str]]) -> set[str]:
+        """Returns what is live before it. `jumps` has what is after a `break` and a `continue`."""
+        for stmt in reversed(body):
+            live = jumps[isinstance(stmt, ast.Continue)] if isinstance(stmt, ast.Break | ast.Continue) else live
+            self.after[stmt] = live
+            live = self._before(stmt, live, jumps)
+        return live
+
+    def _before(self, stmt: ast.stmt, live: set[str], jumps: tuple[set[str], set[str]]) -> set[str]:
+        match stmt:
+            case ast.Assign():
+                return live - _stored(*stmt.targets) | _read(stmt)
+            case ast.AnnAssign(value=ast.expr()):
+                return live - _stored(stmt.target) | _read(stmt)
+            case ast.AugAssign():
+                return live | _stored(stmt.target) | _read(stmt)
+            case ast.Return() | ast.Raise():
+                return _read(stmt)
+            case ast.If():
+                return _read(stmt.test) | self._block(stmt.body, live, jumps) | self._block(stmt.orelse, live, jumps)
+            case ast.Match():
+                cases = (_read(it.pattern, it.guard) | self._block(it.body, live, jumps) for it in stmt.cases)
+                return live.union(_read(stmt.subject), *cases)
+            case ast.For() | ast.While():
+                is_for = isinstance(stmt, ast.For)
+                each: ast.expr = stmt.target if isinstance(stmt, ast.For) else stmt.test
+                head = self._block(stmt.orelse, live, jumps) | _read(each)
+                while (
+                    not (body := self._block(stmt.body, head, (live, head)) - (_stored(each) if is_for else set()))
+                    <= head
+                ):
+                    head = head | body
+                return head | _read(stmt.iter if isinstance(stmt, ast.For) else None)
+        return live | _read(stmt)

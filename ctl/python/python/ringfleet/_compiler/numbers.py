@@ -1,0 +1,167 @@
+"""Python's arithmetic on any numbers."""
+
+from __future__ import annotations
+
+import math
+import operator
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from .._layouts import BOOL, F64, I64, I128, Layout
+from . import calls, comparisons, expressions, integers, prelude
+from .ir import Id, Library, Local, arith
+from .program import library
+from .values import Bool, Float, Int, Member, Mixed, Value, floating, holder, integer, kind_name
+
+if TYPE_CHECKING:
+    from .flow import Flow
+
+SYMBOLS = {
+    "Add": "+",
+    "Sub": "-",
+    "Mult": "*",
+    "Div": "/",
+    "FloorDiv": "//",
+    "Mod": "%",
+    "Pow": "**",
+    "LShift": "<<",
+    "RShift": ">>",
+    "BitAnd": "&",
+    "BitOr": "|",
+    "BitXor": "^",
+    "MatMult": "@",
+}
+_FOLDS = {"Add": operator.add, "Sub": operator.sub, "Mult": operator.mul, "Div": operator.truediv}
+
+
+def is_number(value: Value) -> bool:
+    return (
+        isinstance(value, Int | Float | Bool | Mixed)
+        or isinstance(value, Member)
+        and issubclass(value.ty.cls, int | float)
+    )
+
+
+def number(flow: Flow, value: Value) -> Int | Float | Mixed:
+    value = expressions.present(flow, value)
+    if isinstance(value, Member) and is_number(value):
+        value = expressions.member_value(flow, value)
+    if isinstance(value, Bool):
+        return integers.of_bool(flow, value)
+    if not isinstance(value, Int | Float | Mixed):
+        flow.refuse(f"a number is needed here, not {kind_name(value)}")
+    return value
+
+
+def split(flow: Flow, value: Value, then: Callable[[Int | Float], Value]) -> Value:
+    """Compiles `then` for each type that a number may have."""
+    it = number(flow, value)
+    return (
+        flow.choose(it.is_float, lambda: then(it.as_float), lambda: then(it.as_int))
+        if isinstance(it, Mixed)
+        else then(it)
+    )
+
+
+def as_int(flow: Flow, value: Value) -> Int:
+    """Where Python takes only an integer."""
+    it = number(flow, value)
+    if isinstance(it, Mixed):
+        flow.fault_if(it.is_float, "out_of_bounds")
+        return it.as_int
+    if isinstance(it, Float):
+        flow.refuse("an integer is needed here, not float; write `int(...)`, `round(...)` or `//`")
+    return it
+
+
+def as_float(flow: Flow, value: Value) -> Float:
+    def convert(it: Int | Float) -> Float:
+        if isinstance(it, Float):
+            return it
+        if it.known is None:
+            return Float(flow.op("Cast", F64, integers.operand(flow, it, holder(it.lo, it.hi))))
+        return floating(float(it.known)) if it.known.bit_length() < 1024 else flow.fault("overflow")
+
+    converted = split(flow, value, convert)
+    assert isinstance(converted, Float)
+    return converted
+
+
+def truncated(flow: Flow, value: Float) -> Int:
+    """`int(value)`"""
+    fits = (
+        comparisons.ordered(flow, name, value, floating(end)) for name, end in (("Ge", -(2.0**63)), ("Lt", 2.0**63))
+    )
+    flow.fault_if(flow.negation(comparisons.both(flow, *fits)), "overflow")
+    return Int(flow.op("Cast", I64, value.op), I64.lo, I64.hi) if value.known is None else integer(int(value.known))
+
+
+def absolute(flow: Flow, value: Int | Float) -> Int | Float:
+    if isinstance(value, Int):
+        return integers.absolute(flow, value)
+    return Float(flow.op(arith("Abs"), F64, value.op)) if value.known is None else floating(math.fabs(value.known))
+
+
+def negative(flow: Flow, value: Int | Float) -> Value:
+    if isinstance(value, Int):
+        return integers.binary(flow, "Sub", integer(0, is_literal=True), value)
+    return Float(flow.op(arith("Neg"), F64, value.op)) if value.known is None else floating(-value.known)
+
+
+def binary(flow: Flow, name: str, a: Value, b: Value) -> Value:
+    if isinstance(a, Bool) and isinstance(b, Bool) and name.startswith("Bit"):
+        return Bool(flow.op(name[3:], BOOL, a.op, b.op))
+    if name.startswith("Bit") or name.endswith("Shift"):
+        return integers.binary(flow, name, as_int(flow, a), as_int(flow, b))
+    if isinstance(a, Float) or isinstance(b, Float):
+        return _of_floats(flow, name, as_float(flow, a), as_float(flow, b))
+    return split(flow, a, lambda x: split(flow, b, lambda y: _binary(flow, name, x, y)))
+
+
+def _binary(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> Value:
+    if isinstance(a, Float) or isinstance(b, Float):
+        return _of_floats(flow, name, as_float(flow, a), as_float(flow, b))
+    if name == "Div":
+        if a.known is not None and b.known and abs(a.known // b.known).bit_length() < 1024:
+            return floating(a.known / b.known)
+        return calls.inline(flow, prelude.divide_ints, [a, b])
+    if name != "Pow":
+        return integers.binary(flow, name, a, b)
+    return flow.choose(
+        integers.compare(flow, "Lt", b, integers.ZERO),
+        lambda: _of_floats(flow, name, as_float(flow, a), as_float(flow, b)),
+        lambda: integers.binary(flow, name, a, b),
+    )
+
+
+def _of_floats(flow: Flow, name: str, a: Float, b: Float) -> Value:
+    if name == "Pow":
+        return calls.inline(flow, prelude.power, [a, b])
+    if name in ("Div", "FloorDiv", "Mod"):
+        flow.fault_if(comparisons.equal(flow, b, floating(0.0)), "divide_by_zero")
+    if name not in _FOLDS:
+        return call_library(flow, "modulo" if name == "Mod" else "floor_divide", [a, b])
+    if a.known is not None and b.known is not None:
+        return floating(_FOLDS[name](a.known, b.known))
+    return Float(flow.op(arith(name[:3]), F64, a.op, b.op))
+
+
+def call_library(flow: Flow, name: str, arguments: list[Value]) -> Value:
+    program = library()["program"]
+    function = next(it for it in program["functions"] if it["name"] == name)
+    by_name: dict[str, Layout] = {"F64": F64, "I64": I64, "I128": I128}
+    ids = [*(local["ty"] for local in function["locals"][: len(arguments)]), function["gives"]]
+    *types, gives = (by_name[next(iter(program["types"][at].values()))] for at in ids)
+    pairs = list(zip(arguments, types, strict=True))
+    for it in (it for it, ty in pairs if ty != F64):
+        integers.check_size(flow, as_int(flow, it))
+    operands = [
+        as_float(flow, it).op if ty == F64 else integers.operand(flow, as_int(flow, it), ty) for it, ty in pairs
+    ]
+    result = Local(gives)
+    flow.emit({"Call": {"function": Library(name), "args": [{"Value": it} for it in operands], "to": Id(result)}})
+    return (
+        Float(result)
+        if gives == F64
+        else integers.result(flow, result, I128.lo, I128.hi, as_int(flow, arguments[0]).is_wide)
+    )

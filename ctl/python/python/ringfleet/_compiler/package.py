@@ -1,0 +1,207 @@
+"""Compiles the handlers of a class, and writes its package."""
+
+from __future__ import annotations
+
+import ast
+import json
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from types import FunctionType
+from typing import Any
+
+from .. import _native, _sources
+from .._actors import Model, Topic, actor_declaration, kind_of, tag
+from .._errors import CompileError
+from .._handlers import Handler, HandlerError, handlers
+from .._layouts import EnumType, FieldError, IntType, RecordType, declaration, encode, record_type, size, within
+from .._sources import Source
+from . import aliases, calls, context
+from .flow import Findings, Flow
+from .frames import Position, refusal
+from .ir import Block, Local, Unreached
+from .program import Program, library
+from .values import CTX, Ref, Root, Value
+
+_STATE_BYTES_MAX = 4096
+_MESSAGE_BYTES_MAX = 512
+_SLOT_BYTES = 32
+_RECURSION_LIMIT = 10_000
+
+
+def build(cls: type) -> bytes:
+    """Compiles an actor class to the contents of a package's file. Raises CompileError."""
+    actor_declaration(cls)
+    try:
+        with _deep_recursion():
+            return _build(cls)
+    except HandlerError as error:
+        raise refusal(error.cause, _function_position(error.function)) from None
+    except FieldError as error:
+        raise refusal(error.cause, _class_position(error.owner or cls, error.name)) from None
+    except CompileError as error:
+        # The compiler's own frames would bury the user's.
+        raise error.with_traceback(None) from None
+
+
+@contextmanager
+def _deep_recursion() -> Iterator[None]:
+    """Each level of nesting in a handler takes about ten frames."""
+    before = sys.getrecursionlimit()
+    sys.setrecursionlimit(max(before, _RECURSION_LIMIT))
+    try:
+        yield
+    finally:
+        sys.setrecursionlimit(before)
+
+
+def _function_position(function: FunctionType) -> list[Position]:
+    with suppress(LookupError):
+        return [Position(*_sources.find(function.__code__), function.__name__)]
+    return []
+
+
+def _class_node(cls: type) -> tuple[Source, ast.ClassDef] | None:
+    declared = declaration(cls)
+    if declared and declared.source and (node := declared.source.class_at(cls.__name__, declared.line)):
+        return declared.source, node
+    return None
+
+
+def _class_position(cls: type, field: str | None = None) -> list[Position]:
+    if not (found := _class_node(cls)):
+        return []
+    source, node = found
+    fields = (it for it in node.body if isinstance(it, ast.AnnAssign) and getattr(it.target, "id", None) == field)
+    return [Position(source, next(fields, node), cls.__name__)]
+
+
+def _compile(handler: Handler, state: RecordType, findings: Findings) -> tuple[tuple[Source, int], Local, Local, Block]:
+    try:
+        source, node = _sources.find(handler.function.__code__)
+    except LookupError as error:
+        raise HandlerError(str(error), handler.function) from None
+    flow, message = Flow(findings, (source, node.lineno)), record_type(handler.message)
+    own, incoming = Ref(Root(Local(state), "state"), (), state), Ref(Root(Local(message), "message"), (), message)
+    arguments: list[Value] = [own, incoming, CTX]
+    with suppress(Unreached):
+        calls.inline(flow, handler.function, arguments[: 2 + handler.takes_ctx])
+    return (source, node.lineno), own.root.local, incoming.root.local, flow.block
+
+
+def _build(cls: type) -> bytes:
+    declared, state, found = actor_declaration(cls), record_type(cls), handlers(cls)
+    if not found:
+        raise FieldError("it has no handler; write `def on_pay(self, m: Pay, ctx: rf.Ctx)` for each message", cls)
+    if size(state) > _STATE_BYTES_MAX:
+        raise FieldError(
+            f"the state has {size(state)} bytes, and the limit is {_STATE_BYTES_MAX}; use shorter lists or smaller numbers",
+            cls,
+        )
+    try:
+        initial = encode(state, cls())
+    except (TypeError, OverflowError) as error:
+        raise FieldError(f"a default is wrong: {error}", cls) from None
+    findings = Findings(declared.names, classes={cls: None})
+    compiled = [(handler, _compile(handler, state, findings)) for handler in found.values()]
+    aliases.check_class(findings)
+    program = Program([compiled[0][1][0][0], *findings.lines])
+    entries = [
+        {
+            "message": program.message_id(handler.message),
+            "function": program.add_handler(handler.function.__name__, *code),
+        }
+        for handler, code in compiled
+    ]
+    tables = [_table(program, it) for it in _distinct(program)]
+    for used in [*findings.classes, *program.classes]:
+        _check_class(used, findings)
+    described = {
+        "format": library()["program"]["format"],
+        "name": declared.name,
+        "file": program.files[0],
+        "state": program.type_id(state),
+        "initial": list(initial),
+        "max_sends": declared.max_sends,
+        "types": program.types,
+        "consts": program.consts,
+        "messages": program.messages,
+        "functions": program.functions,
+        "handlers": entries,
+    }
+    package = {
+        "program": described,
+        "combiners": sorted({kind_of(it): bits for it in program.classes if (bits := _check_message(it))}.items()),
+        "topics": sorted({(it.name, kind_of(it.message)) for it in program.named if isinstance(it, Topic)}),
+        "tables": tables,
+        "sources": sorted(_excerpts(findings).items()),
+    }
+    try:
+        return _native.pack(json.dumps(package))
+    except ValueError as error:
+        cause, site = error.args
+        raise refusal(
+            f"the class is beyond a limit, with all calls inlined: {cause}",
+            _site_position(program, findings, site) or _class_position(cls),
+        ) from None
+
+
+def _site_position(program: Program, findings: Findings, site: int) -> list[Position]:
+    for source in findings.lines:
+        for node in ast.walk(source.tree):
+            if isinstance(node, ast.stmt) and program.site(source, node.lineno) == site:
+                return [Position(source, node, "its handler")]
+    return []
+
+
+def _check_class(cls: type, findings: Findings) -> None:
+    for ty in within(record_type(cls)):
+        if isinstance(ty, RecordType | EnumType) and (special := calls.special_method(ty.cls)):
+            raise HandlerError(
+                f"compiled code does not call `{special.__name__}`; make it a method with a plain name", special
+            )
+        if isinstance(ty, RecordType) and (found := _class_node(ty.cls)) and ty.cls.__module__ != "ringfleet._actors":
+            findings.lines.setdefault(found[0], set()).add((_sources.first_line(found[1]), found[1].end_lineno or 0))
+
+
+def _check_message(cls: type) -> int:
+    """Returns the bits of its combiner."""
+    ty, bits = record_type(cls), 0
+    if size(ty) > _MESSAGE_BYTES_MAX:
+        raise FieldError(
+            f"the message has {size(ty)} bytes, and the limit is {_MESSAGE_BYTES_MAX}; send it in parts", cls
+        )
+    for name, code in ty.merges.items():
+        field = ty.fields[name]
+        if not isinstance(field, IntType) or field.bits < 32 or size(ty) > _SLOT_BYTES:
+            raise FieldError(
+                f"only integers of 32 or 64 bits merge, in a message of at most {_SLOT_BYTES} bytes", cls, name
+            )
+        bits |= (code | 4 * (field.lo < 0) | 8 * (field.bits == 64)) << ty.offset(name)
+    return bits
+
+
+def _distinct(program: Program) -> list[Any]:
+    """The tables and models, in the order of their tags."""
+    by_name: dict[str, Any] = {}
+    for it in (it for it in program.named if not isinstance(it, Topic)):
+        if _table(program, by_name.setdefault(it.name, it)) != _table(program, it):
+            raise FieldError(f"`{it.name}` is declared twice, with different types; use one constant")
+    return [by_name[name] for name in sorted(by_name, key=tag)]
+
+
+def _table(program: Program, it: Any) -> dict[str, object]:
+    if not isinstance(it, Model):
+        return {"name": it.name, "holds": {"Rows": program.type_id(context.row_type(it))}}
+    named = [[name, list(it.categories[name]) if name in it.categories else None] for name in it.names]
+    return {"name": it.name, "holds": {"Model": {"features": it.width, "outputs": it.outputs, "named": named}}}
+
+
+def _excerpts(findings: Findings) -> dict[str, str]:
+    """Only the classes and functions that are used, at their lines. The rest of a script may hold secrets."""
+    excerpts = {}
+    for source, ranges in findings.lines.items():
+        used = {line for first, last in ranges for line in range(first, last + 1)}
+        lines = (text if line in used else "\n" for line, text in enumerate(source.lines, 1))
+        excerpts[source.name] = "".join(lines).rstrip() + "\n"
+    return excerpts

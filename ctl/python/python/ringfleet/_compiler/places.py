@@ -1,0 +1,297 @@
+"""Reads, writes and builds the memory of records and lists."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from .._layouts import (
+    BOOL,
+    F32,
+    F64,
+    I64,
+    I128,
+    U64,
+    USIZE,
+    EnumType,
+    FloatType,
+    IntType,
+    Layout,
+    ListType,
+    RecordType,
+    TextType,
+    describe,
+)
+from . import aliases, comparisons, expressions, integers, numbers, sequences
+from .ir import Block, Const, Id, Local, Operand, const, whole, zeroes
+from .values import (
+    Bool,
+    Float,
+    Int,
+    Items,
+    Member,
+    Mixed,
+    Ref,
+    Root,
+    RootKind,
+    Text,
+    Value,
+    floating,
+    integer,
+    kind_name,
+    limits,
+)
+
+if TYPE_CHECKING:
+    from .flow import Flow
+
+
+def place(flow: Flow, ref: Ref, *more: str | Int) -> dict[str, object]:
+    ty, steps = ref.root.local.ty, list[object]()
+    for step in (*ref.steps, *more):
+        if isinstance(step, str):
+            assert isinstance(ty, RecordType)
+            steps.append({"Field": ty.positions[step]})
+            ty = ty.fields[step]
+        else:
+            assert isinstance(ty, ListType)
+            steps.append({"Index": integers.operand(flow, step, USIZE)})
+            ty = ty.element
+    return {"root": Id(ref.root.local), "steps": steps}
+
+
+def copy_of(flow: Flow, ref: Ref) -> Local:
+    return flow.put(Local(ref.ty), {"Load": place(flow, ref)})
+
+
+def operand_of(flow: Flow, ref: Ref) -> Local:
+    """The whole object, for the next statement."""
+    aliases.check_read(flow, ref)
+    return ref.root.local if ref.root.kind in ("local", "constant") and not ref.steps else copy_of(flow, ref)
+
+
+def value_of(flow: Flow, op: Local, kind: RootKind = "local") -> Value:
+    """What Python sees in a local."""
+    match ty := op.ty:
+        case IntType():
+            lo, hi = limits(is_wide=True) if ty == I128 else (ty.lo, ty.hi)
+            return Int(op, lo, hi, hi > I64.hi)
+        case FloatType():
+            return Float(op if ty == F64 else flow.op("Cast", F64, op))
+        case EnumType():
+            return Member(op)
+        case TextType():
+            return Text(op)
+        case ListType() | RecordType():
+            return Ref(Root(op, kind), (), ty)
+    return Bool(op)
+
+
+def _part_type(ref: Ref, step: str | Int) -> Layout:
+    return ref.ty.element if isinstance(ref.ty, ListType) else ref.ty.fields[str(step)]
+
+
+def read(flow: Flow, ref: Ref, step: str | Int) -> Value:
+    """A field, or the element at an index that is not negative if it is valid."""
+    ty = _part_type(ref, step)
+    if not isinstance(ty, ListType | RecordType):
+        aliases.check_read(flow, ref, step if isinstance(step, str) else None)
+        return value_of(flow, flow.put(Local(ty), {"Load": place(flow, ref, step)}))
+    if isinstance(step, Int) and isinstance(ref.ty, ListType):
+        step = checked_index(flow, ref, step)
+    return Ref(ref.root, (*ref.steps, step), ty, ref.shares)
+
+
+def checked_index(flow: Flow, ref: Ref, index: Int) -> Int:
+    assert isinstance(ref.ty, ListType)
+    last = ref.ty.capacity - 1
+    if index.hi < 0 or index.lo > last:
+        flow.fault("out_of_bounds")
+    if not ref.ty.is_fixed or index.lo < 0 or index.hi > last:
+        flow.emit({"Check": place(flow, ref, index)})
+    return integers.narrowed(index, 0, last)
+
+
+def write(flow: Flow, ref: Ref, step: str | Int, value: Value) -> None:
+    ty = _part_type(ref, step)
+    aliases.will_change(flow, ref)
+    if isinstance(value, Ref) and value.root.made and not value.steps and value.ty == ty:
+        # Nothing else can read the new record, so it is built where it goes.
+        block, stored = value.root.made
+        block.items.clear()
+    else:
+        stored = {"Use": to_store(flow, value, ref, ty)}
+    if isinstance(ty, ListType | RecordType):
+        aliases.will_replace(flow, ref.root, (*ref.steps, step))
+    flow.emit({"Set": {"to": place(flow, ref, step), "value": stored}})
+
+
+def to_store(flow: Flow, value: Value, into: Ref, ty: Layout) -> Operand:
+    return converted(flow, value, ty, into.root.kind, is_plain=isinstance(into.ty, ListType) and into.ty.is_plain)
+
+
+def converted(flow: Flow, value: Value, ty: Layout, into: RootKind = "local", *, is_plain: bool = False) -> Operand:
+    """The value as memory of this type holds it. An element of a plain list must keep its Python type."""
+    value = expressions.present(flow, value)
+    if isinstance(ty, IntType) and numbers.is_number(value) and not isinstance(value, Float):
+        return integers.fitted(flow, numbers.as_int(flow, value), ty)
+    if isinstance(ty, FloatType) and (isinstance(value, Float) or numbers.is_number(value) and not is_plain):
+        return _stored_float(flow, numbers.as_float(flow, value), ty)
+    match value, ty:
+        case (Bool() | Member() | Text(), _) if value.op.ty == ty:
+            return value.op
+        case Text(), TextType():
+            if value.known is not None and len(value.known.encode()) <= ty.capacity:
+                return const(ty, value.known)
+            return joined_text(flow, ty, value)
+        case Ref(), _ if value.ty == ty:
+            aliases.will_store(flow, value, into)
+            return operand_of(flow, value)
+        case Items(), ListType():
+            if value.kind == "frozen":
+                aliases.share_forever(flow, ty)
+            return _list_of(flow, value.parts, ty, into)
+        case Ref(ty=ListType()), ListType():
+            aliases.will_store(flow, value, into)
+            if value.root.kind in ("state", "constant"):
+                aliases.share_forever(flow, ty)
+            return _converted_list(flow, value, ty)
+    advice = {
+        IntType: "; write `int(...)`, `round(...)` or `//`",
+        FloatType: "; write `float(...)`",
+        type(BOOL): "; write `bool(...)`",
+    }
+    hint = advice.get(type(ty), "") if numbers.is_number(value) else ""
+    flow.refuse(f"{kind_name(value)} cannot be stored as {describe(ty)}{hint}")
+
+
+def joined_text(flow: Flow, ty: TextType, *parts: Text) -> Local:
+    result = flow.put(Local(ty), {"Use": zeroes(ty)})
+    for part in parts:
+        flow.emit({"Bounded": {"op": "Append", "on": whole(result), "args": [part.op], "to": None}})
+    return result
+
+
+def _stored_float(flow: Flow, value: Float, ty: FloatType) -> Operand:
+    if ty == F64:
+        return value.op if isinstance(value.op, Const) else flow.op("Canon", ty, value.op)
+    single = flow.op("Cast", F32, value.op)
+    # From here on, a double rounds to infinity.
+    size, too_large = numbers.absolute(flow, value), floating(2.0**128 - 2.0**103)
+    is_large, is_finite = (
+        comparisons.ordered(flow, "Ge", size, too_large),
+        comparisons.ordered(flow, "Lt", size, floating(math.inf)),
+    )
+    flow.fault_if(comparisons.both(flow, is_large, is_finite), "overflow")
+    return flow.op("Canon", ty, single)
+
+
+def converted_all(
+    flow: Flow, values: Sequence[Value], types: Sequence[Layout], into: RootKind, is_plain: bool
+) -> list[Operand]:
+    # They are held, so that an object that stands twice among them is seen to be shared.
+    keys = [flow.hold(value) for value in values]
+    return [converted(flow, flow.take(key), ty, into, is_plain=is_plain) for key, ty in zip(keys, types, strict=True)]
+
+
+def _list_of(flow: Flow, parts: Sequence[Value], ty: ListType, into: RootKind) -> Operand:
+    if len(parts) > ty.capacity or ty.is_fixed and len(parts) < ty.capacity:
+        flow.refuse(f"{describe(ty)} cannot have {len(parts)} elements")
+    if ty.is_fixed and all(part == parts[0] and isinstance(part, Int | Float | Bool | Member) for part in parts):
+        return flow.put(Local(ty), {"Repeat": converted(flow, parts[0], ty.element, is_plain=ty.is_plain)})
+    operands = converted_all(flow, parts, [ty.element] * len(parts), into, ty.is_plain)
+    if ty.is_fixed:
+        known = [it.data for it in operands if isinstance(it, Const)]
+        return Const(ty, b"".join(known)) if len(known) == len(parts) else flow.put(Local(ty), {"Array": operands})
+    result = flow.put(Local(ty), {"Use": zeroes(ty)})
+    for at, operand in enumerate(operands):
+        flow.emit({"Bounded": {"op": "Insert", "on": whole(result), "args": [const(USIZE, at), operand], "to": None}})
+    return result
+
+
+def _converted_list(flow: Flow, source: Ref, ty: ListType) -> Local:
+    result = Ref(Root(flow.put(Local(ty), {"Use": zeroes(ty)}), "local"), (), ty)
+    length = sequences.length(flow, source)
+    if ty.is_fixed:
+        flow.fault_if(integers.compare(flow, "Ne", length, integer(ty.capacity)), "out_of_bounds")
+
+    def copy(at: Int) -> None:
+        item = read(flow, source, at)
+        # The caller has accounted for the sharing of the elements.
+        operand = (
+            operand_of(flow, item)
+            if isinstance(item, Ref) and item.ty == ty.element
+            else to_store(flow, item, result, ty.element)
+        )
+        if ty.is_fixed:
+            flow.emit({"Set": {"to": place(flow, result, at), "value": {"Use": operand}}})
+        else:
+            edit(flow, result, "Insert", integers.operand(flow, at, USIZE), operand)
+
+    sequences.count(flow, lambda: length, length.hi, copy)
+    return result.root.local
+
+
+def edit(flow: Flow, ref: Ref, op: str, *arguments: Operand) -> None:
+    flow.emit({"Bounded": {"op": op, "on": place(flow, ref), "args": list(arguments), "to": None}})
+
+
+def new_record(flow: Flow, ty: RecordType, fields: dict[str, Operand]) -> Ref:
+    stored = {"Aggregate": [fields[name] if name else zeroes(slot) for name, slot in ty.slots]}
+    local = flow.put(Local(ty), stored)
+    block = Block([flow.block.items.pop()])
+    flow.block.items.append(block)
+    return Ref(Root(local, "local", (block, stored)), (), ty)
+
+
+def new_list(flow: Flow, value: Value, ty: ListType) -> Ref:
+    return Ref(Root(flow.put(Local(ty), {"Use": converted(flow, value, ty)}), "local"), (), ty)
+
+
+def element_type(values: Sequence[Value]) -> Layout | None:
+    """The type of a plain list's elements, if one holds all of these unchanged."""
+    first = values[0] if values else None
+    if isinstance(first, Mixed) or any(type(value) is not type(first) for value in values):
+        return None
+    match first:
+        case Int():
+            return I128 if any(isinstance(it, Int) and it.is_wide for it in values) else I64
+        case Text():
+            return TextType(max(it.capacity for it in values if isinstance(it, Text)))
+        case Bool() | Float() | Member():
+            return (
+                first.op.ty if all(isinstance(it, type(first)) and it.op.ty == first.op.ty for it in values) else None
+            )
+        case Ref():
+            return first.ty if all(isinstance(it, Ref) and it.ty == first.ty for it in values) else None
+        case Items(kind="list"):
+            rows = [
+                it.parts
+                for it in values
+                if isinstance(it, Items) and it.kind == "list" and len(it.parts) == len(first.parts)
+            ]
+            inner = element_type([part for row in rows for part in row]) if len(rows) == len(values) else None
+            return inner and ListType(inner, len(first.parts), is_fixed=True, is_plain=True)
+    return None
+
+
+def plain(ty: Layout) -> Layout:
+    """The type of an annotated variable, which unlike a field converts nothing."""
+    if isinstance(ty, ListType):
+        return replace(ty, element=plain(ty.element), is_plain=True)
+    return F64 if ty == F32 else I128 if ty == U64 else I64 if isinstance(ty, IntType) else ty
+
+
+def frozen(value: Value) -> Value:
+    """A list display that is not put into memory, and so cannot be changed."""
+    if isinstance(value, Items):
+        return Items(tuple(map(frozen, value.parts)), "tuple" if value.kind == "tuple" else "frozen")
+    return value
+
+
+def taken_out(flow: Flow, ref: Ref) -> Ref:
+    """An element that is about to leave its list."""
+    aliases.check_read(flow, ref)
+    return Ref(Root(copy_of(flow, ref), "local", is_taken=True), (), ref.ty, aliases.shares_within(ref))

@@ -1,0 +1,253 @@
+"""Builtins in the subset of handlers. They are inlined and never run, and their faults get the caller's line."""
+
+import math
+import sys
+from typing import Any
+
+# Up to here, every integer is a float.
+EXACT = 1 << 53
+COMPENSATES_INTS = sys.version_info >= (3, 14)
+
+
+def library(name: str, *arguments: Any) -> Any:
+    """Calls a function of `src/library.rs`."""
+
+
+def instruction(name: str, *arguments: float) -> Any:
+    """An operation of the IR on floats."""
+
+
+def is_float(number: Any) -> Any:
+    """Whether a number is a float."""
+
+
+def byte_count(text: str) -> Any:
+    """Of its UTF-8."""
+
+
+def byte_at(text: str, at: int) -> Any:
+    """Of its UTF-8."""
+
+
+def divide_ints(a: int, b: int) -> Any:
+    if -EXACT <= a <= EXACT and -EXACT <= b <= EXACT or b == 0:
+        return float(a) / float(b)
+    return library("divide_ints", a, b)
+
+
+def quotient_and_rest(a: Any, b: Any, /) -> Any:
+    return a // b, a % b
+
+
+def power(x: float, y: float) -> Any:
+    if y == 2.0:
+        result = x * x
+    else:
+        if x == 0.0 and -math.inf < y < 0.0:
+            raise ZeroDivisionError
+        # CPython's result would be complex.
+        if -math.inf < x < 0.0 and math.isfinite(y) and not y.is_integer():
+            raise ValueError
+        result = library("power", x, y)
+    if math.isinf(result) and math.isfinite(x) and math.isfinite(y):
+        raise OverflowError
+    return result
+
+
+def float_power(x: float, y: float, /) -> Any:
+    return float(x) ** float(y)
+
+
+def is_integer(x: float, /) -> Any:
+    return math.isfinite(x) and instruction("Floor", x) == x
+
+
+def round_int(x: int, digits: int) -> Any:
+    return x if digits >= 0 else library("round_int", x, digits)
+
+
+def round_float(x: float, digits: int) -> Any:
+    if not math.isfinite(x):
+        return x
+    result = library("round_float", x, digits)
+    if not math.isfinite(result):
+        raise OverflowError
+    return result
+
+
+def sqrt(x: float, /) -> Any:
+    if x < 0:
+        raise ValueError
+    return instruction("Sqrt", x)
+
+
+def fmod(x: float, y: float, /) -> Any:
+    result = instruction("Rem", x, y)
+    if math.isnan(result) and not math.isnan(x) and not math.isnan(y):
+        raise ValueError
+    return result
+
+
+def exp(x: float, /) -> Any:
+    result = library("exp", x)
+    if math.isinf(result) and math.isfinite(x):
+        raise OverflowError
+    return result
+
+
+def positive(x: float) -> float:
+    if x <= 0:
+        raise ValueError
+    return x
+
+
+def log(x: float, base: Any = None, /) -> Any:
+    result = library("log", positive(x))
+    return result if base is None else result / library("log", positive(base))
+
+
+def log2(x: float, /) -> Any:
+    return library("log_to", positive(x), 2.0)
+
+
+def log10(x: float, /) -> Any:
+    return library("log_to", positive(x), 10.0)
+
+
+def log1p(x: float, /) -> Any:
+    if x <= -1:
+        raise ValueError
+    return library("log1p", x)
+
+
+def sin(x: float, /) -> Any:
+    if math.isinf(x):
+        raise ValueError
+    return library("sin", x)
+
+
+def cos(x: float, /) -> Any:
+    if math.isinf(x):
+        raise ValueError
+    return library("cos", x)
+
+
+def characters(text: str) -> int:
+    found = 0
+    for at in range(byte_count(text)):
+        found += byte_at(text, at) & 0xC0 != 0x80
+    return found
+
+
+def total(items: Any, result: Any) -> Any:
+    for item in items:
+        result = result + item
+    return result
+
+
+def compensated_total(items: Any, result: Any) -> Any:
+    """From 3.12 on, CPython keeps the errors of adding floats to a float, and adds them at the end."""
+    error = 0.0
+    for item in items:
+        new = result + item
+        if is_float(result) and (is_float(item) or COMPENSATES_INTS):
+            part = float(item)
+            error += (result - new) + part if abs(result) >= abs(part) else (part - new) + result
+        result = new
+    return result + error if error and math.isfinite(error) else result
+
+
+def every(items: Any, /) -> bool:
+    for item in items:
+        if not item:
+            return False
+    return True
+
+
+def some(items: Any, /) -> bool:
+    for item in items:
+        if item:
+            return True
+    return False
+
+
+def extreme(items: Any, key: Any, is_max: bool, has_default: bool, default: Any) -> Any:
+    best = best_rank = None
+    for item in items:
+        rank = item if key is None else key(item)
+        if best_rank is None or (rank > best_rank if is_max else rank < best_rank):
+            best, best_rank = item, rank
+    if best is not None:
+        return present(best)
+    if has_default:
+        return default
+    raise ValueError
+
+
+def present(value: Any) -> Any:
+    """A value that is not None."""
+
+
+def contains(items: Any, wanted: Any) -> bool:
+    return any(item == wanted for item in items)
+
+
+def in_range(number: Any, start: int, _many: int, step: int, stop: int) -> bool:
+    if not (start <= number < stop if step > 0 else stop < number <= start):
+        return False
+    return bool(int(number) == number and (step == 1 or int(number) % step == start % step))
+
+
+def lists_equal(a: Any, b: Any) -> bool:
+    return len(a) == len(b) and all(x == y for x, y in zip(a, b))
+
+
+def index(items: Any, wanted: Any, /) -> int:
+    for at, item in enumerate(items):
+        if item == wanted:
+            return at
+    raise ValueError
+
+
+def count(items: Any, wanted: Any, /) -> Any:
+    return total((item == wanted for item in items), 0)
+
+
+def remove(items: Any, wanted: Any, /) -> None:
+    items.pop(index(items, wanted))
+
+
+def extend(items: Any, more: Any, /) -> None:
+    # The copy is for a list that is extended by itself.
+    for item in list(more):
+        items.append(item)
+
+
+def swap(items: Any, a: int, b: int) -> None:
+    """Exchanges two elements."""
+
+
+def reverse(items: Any, /) -> None:
+    for at in range(len(items) // 2):
+        swap(items, at, len(items) - 1 - at)
+
+
+def sort(items: Any, /, *, key: Any = None, reverse: bool = False) -> None:
+    """By insertion, which is stable."""
+    for end in range(len(items)):
+        for back in range(end):
+            at = end - back
+            left, right = (items[at - 1], items[at]) if key is None else (key(items[at - 1]), key(items[at]))
+            # CPython's order of NaNs depends on its algorithm.
+            if left != left or right != right:  # noqa: PLR0124
+                raise ValueError
+            if not (left < right if reverse else right < left):
+                break
+            swap(items, at - 1, at)
+
+
+def in_order(items: Any, /, *, key: Any = None, reverse: bool = False) -> Any:
+    result = list(items)
+    if result:
+        sort(result, key=key, reverse=reverse)
+    return result

@@ -1,0 +1,169 @@
+"""Numbers the types, constants, locals and blocks of a program, and links the library into it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from functools import cache
+from typing import Any
+
+from .. import _native
+from .._actors import Model, SharedTable, Topic, kind_of, tag
+from .._layouts import (
+    U8,
+    U32,
+    EnumType,
+    FloatType,
+    IntType,
+    Layout,
+    ListType,
+    RecordType,
+    TextType,
+    record_type,
+)
+from .._sources import Source
+from .ir import Block, Const, Id, Library, Local, Named, Sent, Stmt, const
+
+
+@cache
+def library() -> Any:
+    return json.loads(_native.library())
+
+
+def _statements(block: Block) -> Iterator[Stmt]:
+    for item in block.items:
+        if isinstance(item, Block):
+            yield from _statements(item)
+        else:
+            yield item
+
+
+class Program:
+    """`sources` are the files of its statements. The first is that of the class."""
+
+    def __init__(self, sources: list[Source]) -> None:
+        self.files = [sources[0].name, *sorted({source.name for source in sources} - {sources[0].name})]
+        self.types: list[object] = []
+        self.consts: list[object] = []
+        self.messages: list[dict[str, object]] = []
+        self.classes: dict[type, int] = {}
+        self.named: list[Topic[Any] | SharedTable[Any] | Model] = []
+        # A program knows a file only if a function is from it.
+        self.functions: list[object] = [self._header("inlined", file, 0) | {"blocks": [[]]} for file in self.files[1:]]
+        self._positions: dict[object, int] = {}
+        self._locals: dict[Local, int] = {}
+        self._blocks: dict[Block, int] = {}
+        self._bodies: list[list[object]] = []
+
+    def _intern(self, table: list[object], entry: object) -> int:
+        key = (id(table), json.dumps(entry))
+        if key not in self._positions:
+            self._positions[key] = len(table)
+            table.append(entry)
+        return self._positions[key]
+
+    def type_id(self, ty: Layout) -> int:
+        if ty not in self._positions:
+            self._positions[ty] = self._intern(self.types, self._type(ty))
+        return self._positions[ty]
+
+    def _type(self, ty: Layout) -> object:
+        match ty:
+            case IntType():
+                return {"Int": ty.name}
+            case FloatType():
+                return {"Float": f"F{ty.bits}"}
+            case EnumType():
+                variants = [
+                    {"name": it.name, "value": ty.numbers[it]} for it in sorted(ty.cls, key=ty.numbers.__getitem__)
+                ]
+                return {"Enum": {"name": ty.cls.__name__, "number": ty.number.name, "variants": variants}}
+            case TextType():
+                return {"Bounded": {"element": self.type_id(U8), "capacity": ty.capacity, "is_text": True}}
+            case ListType(is_fixed=True):
+                return {"Array": {"element": self.type_id(ty.element), "len": ty.capacity}}
+            case ListType():
+                return {"Bounded": {"element": self.type_id(ty.element), "capacity": ty.capacity, "is_text": False}}
+            case RecordType():
+                fields = [{"name": name, "ty": self.type_id(slot)} for name, slot in ty.slots]
+                return {"Struct": {"name": ty.cls.__name__, "fields": fields}}
+        return "Bool"
+
+    def message_id(self, cls: type) -> int:
+        if cls not in self.classes:
+            entry = {"name": cls.__name__, "kind": kind_of(cls), "ty": self.type_id(record_type(cls))}
+            if entry not in self.messages:
+                self.messages.append(entry)
+            self.classes[cls] = self.messages.index(entry)
+        return self.classes[cls]
+
+    def site(self, source: Source, line: int) -> int:
+        return self.files.index(source.name) << 24 | line
+
+    @staticmethod
+    def _header(name: str, file: str, line: int) -> dict[str, object]:
+        return {"name": name, "file": file, "line": line, "locals": [], "params": 0, "gives": None}
+
+    def add_handler(self, name: str, site: tuple[Source, int], state: Local, message: Local, body: Block) -> int:
+        """Returns the position of its function."""
+        self._locals, self._blocks, self._bodies = {state: 0, message: 1}, {}, []
+        self._json(body)
+        kinds = {state: ("RefMut", "self"), message: ("Ref", "m")}
+        described = ((self.type_id(local.ty), *kinds.get(local, ("Value", ""))) for local in self._locals)
+        locals_ = [{"ty": ty, "kind": kind, "name": text} for ty, kind, text in described]
+        self.functions.append(
+            self._header(name, "", self.site(*site)) | {"locals": locals_, "params": 2, "blocks": self._bodies}
+        )
+        return len(self.functions) - 1
+
+    def _json(self, it: object) -> object:
+        match it:
+            case dict():
+                return {key: self._json(value) for key, value in it.items()}
+            case list():
+                return [self._json(value) for value in it]
+            case Local():
+                return {"Local": self._json(Id(it))}
+            case Id():
+                return self._locals.setdefault(it.local, len(self._locals))
+            case Const():
+                return {"Const": self._intern(self.consts, {"ty": self.type_id(it.ty), "bytes": list(it.data)})}
+            case Sent():
+                return self.message_id(it.cls)
+            case Named():
+                self.named.append(it.it)
+                return self._json(const(U32, tag(it.it.name)))
+            case Library():
+                functions = library()["program"]["functions"]
+                return self._link(next(at for at, function in enumerate(functions) if function["name"] == it.name))
+            case Block():
+                if it not in self._blocks:
+                    self._blocks[it], body = len(self._bodies), list[object]()
+                    self._bodies.append(body)
+                    body.extend(
+                        {"line": self.site(*stmt.site), "kind": self._json(stmt.kind)} for stmt in _statements(it)
+                    )
+                return self._blocks[it]
+        return it
+
+    def _link(self, position: int) -> int:
+        if ("library", position) not in self._positions:
+            function = self._relocated(library()["program"]["functions"][position], "")
+            self._positions["library", position] = len(self.functions)
+            self.functions.append(function)
+        return self._positions["library", position]
+
+    def _relocated(self, it: Any, key: str) -> Any:
+        """A part of the library, which stands under `key`, with this program's positions."""
+        program = library()["program"]
+        if isinstance(it, dict):
+            return {name: self._relocated(value, name) for name, value in it.items()}
+        if isinstance(it, list):
+            return it if key == "bytes" else [self._relocated(value, key) for value in it]
+        if not isinstance(it, int):
+            return it
+        if key in ("ty", "gives", "element", "Tuple", "Option"):
+            return self._intern(self.types, self._relocated(program["types"][it], ""))
+        if key == "Const":
+            return self._intern(self.consts, self._relocated(program["consts"][it], ""))
+        return self._link(it) if key == "function" else it

@@ -1,0 +1,345 @@
+"""Lengths, indices, slices, iteration and comprehensions."""
+
+from __future__ import annotations
+
+import ast
+import math
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from .._layouts import BOOL, CAPACITY_MAX, U8, U64, USIZE, ListType
+from . import aliases, comparisons, context, expressions, integers, numbers, places, statements
+from .frames import Frame
+from .integers import ONE, ZERO
+from .ir import Id, Local, arith, const, whole
+from .liveness import assigned
+from .values import (
+    FALSE,
+    NONE,
+    TRUE,
+    Bool,
+    Float,
+    Int,
+    Items,
+    Lazy,
+    Member,
+    Ref,
+    Rows,
+    Static,
+    Text,
+    Value,
+    integer,
+    kind_name,
+)
+
+if TYPE_CHECKING:
+    from .flow import Flow, Label
+
+# The iterations of all loops of one invocation.
+FUEL = 1 << 16
+# A longer tuple is not unrolled if its parts have one type.
+_UNROLLED_MAX = 8
+
+
+def _stored_length(flow: Flow, place: object, capacity: int) -> Int:
+    result = Local(USIZE)
+    flow.emit({"Bounded": {"op": "Len", "on": place, "args": [], "to": Id(result)}})
+    return Int(result, 0, capacity)
+
+
+def text_bytes(flow: Flow, text: Text) -> Int:
+    return (
+        _stored_length(flow, whole(text.op), text.capacity)
+        if isinstance(text.op, Local)
+        else integer(len(text.known.encode()))
+    )
+
+
+def text_byte(flow: Flow, text: Text, at: Int) -> Int:
+    assert isinstance(text.op, Local)
+    place = {"root": Id(text.op), "steps": [{"Index": integers.operand(flow, at, USIZE)}]}
+    return Int(flow.put(Local(U8), {"Load": place}), 0, U8.hi)
+
+
+def length(flow: Flow, value: Value) -> Int:
+    match value := expressions.present(flow, value):
+        case Items():
+            return integer(len(value.parts))
+        case Ref(ty=ListType() as ty):
+            aliases.check_read(flow, value)
+            return integer(ty.capacity) if ty.is_fixed else _stored_length(flow, places.place(flow, value), ty.capacity)
+        case Rows():
+            return context.row_count(flow, value)
+        case Lazy(kind="range" | "reversed"):
+            return numbers.as_int(flow, value.parts[1])
+        case Lazy(kind="enumerate"):
+            return length(flow, value.parts[0])
+        case Lazy(kind="zip") if value.parts:
+            shortest = length(flow, value.parts[0])
+            for part in value.parts[1:]:
+                shortest = integers.extreme(flow, "Min", shortest, length(flow, part))
+            return shortest
+    flow.refuse(f"a list, tuple, range or table is needed here, not {kind_name(value)}")
+
+
+def new_range(flow: Flow, start: Int, stop: Int, step: Int) -> Lazy:
+    """Its parts are the first number, how many there are, the step, and the end."""
+
+    def steps(low: Int, high: Int, size: Int) -> Int:
+        span = integers.binary(flow, "Sub", integers.extreme(flow, "Max", high, low), low)
+        span = integers.narrowed(span, 0, max(0, high.hi - low.lo))
+        if size.known == 1:
+            return span
+        whole_steps = integers.binary(
+            flow, "FloorDiv", integers.binary(flow, "Sub", span, ONE), integers.narrowed(size, 1, size.hi)
+        )
+        return integers.binary(flow, "Add", whole_steps, ONE)
+
+    flow.fault_if(integers.compare(flow, "Eq", step, ZERO), "out_of_bounds")
+    many = flow.choose(
+        integers.compare(flow, "Gt", step, ZERO),
+        lambda: steps(start, stop, step),
+        lambda: steps(stop, start, integers.binary(flow, "Sub", ZERO, step)),
+    )
+    return Lazy("range", (start, many, step, stop))
+
+
+def element(flow: Flow, value: Value, at: Int) -> Value:
+    """At an index that is not negative if it is valid. Ranges and iterators take only valid ones."""
+    match value := expressions.present(flow, value):
+        case Ref():
+            return places.read(flow, value, at)
+        case Rows():
+            return context.row(flow, value, at)
+        case Items():
+            return _part(flow, value, at)
+        case Lazy(kind="range"):
+            start, _, step, stop = (numbers.as_int(flow, part) for part in value.parts)
+            number = integers.binary(flow, "Add", start, integers.binary(flow, "Mult", at, step))
+            return integers.narrowed(number, min(start.lo, stop.lo + 1), max(start.hi, stop.hi - 1))
+        case Lazy(kind="reversed"):
+            last = integers.binary(flow, "Sub", length(flow, value), ONE)
+            return element(flow, value.parts[0], integers.narrowed(integers.binary(flow, "Sub", last, at), 0, last.hi))
+        case Lazy(kind="enumerate"):
+            return Items((numbers.binary(flow, "Add", value.parts[1], at), element(flow, value.parts[0], at)))
+    assert isinstance(value, Lazy)
+    return Items(tuple(element(flow, part, at) for part in value.parts))
+
+
+def _is_table(items: Items) -> bool:
+    return (
+        bool(items.parts)
+        and isinstance(items.parts[0], Int | Float | Bool | Member)
+        and bool(places.element_type(items.parts))
+    )
+
+
+def _part(flow: Flow, items: Items, at: Int) -> Value:
+    if at.known is None and _is_table(items) and (ty := places.element_type(items.parts)):
+        array = ListType(ty, len(items.parts), is_fixed=True)
+        found = places.read(flow, places.new_list(flow, replace(items, kind="list"), array), at)
+        ints = [part for part in items.parts if isinstance(part, Int)]
+        return (
+            integers.narrowed(found, min(it.lo for it in ints), max(it.hi for it in ints))
+            if isinstance(found, Int)
+            else found
+        )
+    cases = [(integer(index), part) for index, part in enumerate(items.parts) if at.lo <= index <= at.hi]
+    return lookup(flow, at, cases, lambda: flow.fault("out_of_bounds"))
+
+
+def lookup(flow: Flow, key: Value, cases: Sequence[tuple[Value, Value]], otherwise: Callable[[], Value]) -> Value:
+    """The value of the first case that equals the key."""
+
+    def chain(found: Label) -> Value:
+        for case, value in cases:
+            flow.choose(comparisons.equal(flow, key, case), lambda value=value: flow.leave(found, value), lambda: NONE)  # type: ignore[misc]
+        return otherwise()
+
+    return flow.labelled(chain)
+
+
+def from_start(flow: Flow, value: Value, index: Value) -> Int:
+    """Counts a negative index from the end."""
+    at = numbers.as_int(flow, index)
+    integers.check_size(flow, at)
+    if at.lo >= 0:
+        return at
+    is_negative = integers.of_bool(flow, integers.compare(flow, "Lt", at, ZERO))
+    shift = integers.binary(flow, "Mult", is_negative, length(flow, value))
+    return integers.binary(flow, "Add", at, shift)
+
+
+def subscript(flow: Flow, value: Value, index: Value) -> Value:
+    match value := expressions.present(flow, value):
+        case Static(it=dict() as table):
+            return lookup(flow, index, expressions.entries(flow, table), lambda: flow.fault("out_of_bounds"))
+        case Items() | Ref(ty=ListType()) | Rows():
+            return element(flow, value, from_start(flow, value, index))
+        case Text():
+            flow.refuse("a string cannot be indexed or sliced; use `startswith`, `endswith` or `in`")
+    flow.refuse(f"{kind_name(value)} cannot be indexed")
+
+
+def sliced(flow: Flow, value: Value, bounds: list[Value]) -> Value:
+    value = expressions.present(flow, value)
+    start, stop, step = (None if it == NONE else numbers.as_int(flow, it) for it in bounds)
+    if step and not step.known:
+        flow.refuse("the step of a slice must be a constant other than 0")
+    if isinstance(value, Items) and all(it is None or it.known is not None for it in (start, stop)):
+        parts = value.parts[start.lo if start else None : stop.lo if stop else None : step.lo if step else None]
+        return Items(parts, "tuple" if value.kind == "tuple" else "list")
+    if kind_name(value) != "list":
+        flow.refuse(
+            f"{kind_name(value)} cannot be sliced" + " by variables" * isinstance(value, Items) + "; use a list"
+        )
+    step, size = step or ONE, length(flow, value)
+    low, high = (ZERO, size) if step.lo > 0 else (integer(-1), integers.binary(flow, "Sub", size, ONE))
+    ends = zip((start, stop), (low, high) if step.lo > 0 else (high, low), strict=True)
+    first, end = (
+        default if it is None else integers.clamped(flow, from_start(flow, value, it), low, high)
+        for it, default in ends
+    )
+    indices = new_range(flow, first, end, step)
+    return collect(
+        flow, lambda add: iterate(flow, indices, lambda at: add(element(flow, value, numbers.as_int(flow, at))))
+    )
+
+
+def count(flow: Flow, end: Callable[[], Int], most: int, body: Callable[[Int], object]) -> None:
+    """A loop from 0, in the form whose bounds `kernels/ir/src/analysis/ranges.rs` finds."""
+    counter = flow.put(Local(USIZE), {"Use": const(USIZE, 0)})
+
+    def head() -> Bool:
+        limit = end()
+        return Bool(flow.op("Lt", BOOL, counter, integers.operand(flow, limit, USIZE))) if limit.hi else FALSE
+
+    def step() -> None:
+        at = integers.narrowed(Int(flow.put(Local(USIZE), {"Use": counter}), 0, U64.hi), 0, min(most, FUEL) - 1)
+        flow.put(counter, {"Op": [arith("Add", is_checked=False), [counter, const(USIZE, 1)]]})
+        body(at)
+
+    flow.trips.append(most)
+    try:
+        flow.loop(head, step)
+    finally:
+        flow.trips.pop()
+
+
+def iterate(flow: Flow, value: Value, body: Callable[[Value], object]) -> None:
+    value = expressions.present(flow, value)
+    if isinstance(value, Static) and isinstance(value.it, dict):
+        value = expressions.lift(flow, tuple(value.it))
+    if isinstance(value, Lazy) and value.kind == "generator":
+        return _generate(flow, value, body)
+    size, key = length(flow, value), flow.hold(value)
+    if size.known is not None and _unrolls(value):
+        flow.trips.append(size.known)
+        try:
+            for at in range(size.known):
+                body(element(flow, flow.variables[key], integer(at)))
+        finally:
+            flow.trips.pop()
+    else:
+        # A list may grow or shrink meanwhile.
+        count(
+            flow,
+            lambda: length(flow, flow.variables[key]),
+            size.hi,
+            lambda at: body(element(flow, flow.variables[key], at)),
+        )
+    flow.take(key)
+
+
+def _unrolls(value: Value) -> bool:
+    if isinstance(value, Lazy):
+        return any(map(_unrolls, value.parts))
+    return isinstance(value, Items) and (len(value.parts) <= _UNROLLED_MAX or not _is_table(value))
+
+
+@contextmanager
+def scope(flow: Flow, parent: Frame, node: ast.expr, names: set[str]) -> Iterator[Frame]:
+    """The variables of a comprehension or lambda."""
+    frame = Frame(next(flow.serials), parent.function, parent.source, node, names, parent.is_prelude, parent)
+    yield frame
+    flow.forget(frame.serial)
+
+
+def generator(flow: Flow, node: ast.GeneratorExp | ast.ListComp) -> Lazy:
+    return Lazy("generator", (expressions.iterable(flow, node.generators[0].iter),), (node, flow.frame))
+
+
+def _generate(flow: Flow, lazy: Lazy, body: Callable[[Value], object]) -> None:
+    node, parent = lazy.code
+    names = {name for clause in node.generators for name in assigned(clause.target)}
+
+    def clauses(frame: Frame, at: int) -> Value:
+        if at == len(node.generators):
+            with flow.inside(frame):
+                item = expressions.evaluate(flow, node.elt)
+            body(item)
+            return NONE
+        clause = node.generators[at]
+
+        def each(item: Value) -> None:
+            with flow.inside(frame):
+                statements.assign(flow, clause.target, item)
+                passes = (
+                    expressions.condition(flow, ast.copy_location(ast.BoolOp(ast.And(), clause.ifs), node))
+                    if clause.ifs
+                    else TRUE
+                )
+            flow.choose(passes, lambda: clauses(frame, at + 1), lambda: NONE)
+            for name in assigned(clause.target):
+                flow.variables.pop((frame.serial, name), None)
+
+        with flow.inside(frame):
+            items = expressions.iterable(flow, clause.iter) if at else lazy.parts[0]
+        iterate(flow, items, each)
+        return NONE
+
+    with scope(flow, parent, node, names) as inner:
+        clauses(inner, 0)
+
+
+def collect(flow: Flow, produce: Callable[[Callable[[Value], object]], object]) -> Value:
+    """A new list of what `produce` passes on. A first run finds its type and its capacity."""
+    found: list[Value] = []
+    depth, capacity = len(flow.trips), 1
+
+    def note(item: Value) -> None:
+        nonlocal capacity
+        found.append(item)
+        capacity = max(capacity, math.prod(flow.trips[depth:]))
+
+    flow.try_out(lambda: produce(note))
+    if not found:
+        produce(note)
+        return Items((), "list")
+    element_type = places.element_type(found)
+    if element_type is None:
+        flow.refuse(
+            f"a list cannot hold {kind_name(found[-1])} here; give its elements one type, such as float or a record"
+        )
+    if capacity > CAPACITY_MAX:
+        flow.refuse("this list has no known bound; loop over a list, or over a range with a constant end")
+    ty = ListType(element_type, capacity, is_fixed=False, is_plain=True)
+    result = places.new_list(flow, Items((), "list"), ty)
+    produce(lambda item: append(flow, result, item))
+    return result
+
+
+def append(flow: Flow, ref: Ref, item: Value) -> None:
+    assert isinstance(ref.ty, ListType)
+    stored = places.to_store(flow, item, ref, ref.ty.element)
+    end = _stored_length(flow, places.place(flow, ref), ref.ty.capacity)
+    places.edit(flow, ref, "Insert", integers.operand(flow, end, USIZE), stored)
+
+
+def listed(flow: Flow, value: Value) -> Value:
+    """`list(value)`"""
+    if isinstance(value, Items):
+        return Items(tuple(map(places.frozen, value.parts)), "list")
+    return collect(flow, lambda add: iterate(flow, value, add))

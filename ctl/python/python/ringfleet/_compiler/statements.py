@@ -1,0 +1,227 @@
+"""Statements."""
+
+from __future__ import annotations
+
+import ast
+from dataclasses import replace
+from typing import TYPE_CHECKING, NoReturn
+
+from .._layouts import U16, FieldError, ListType, RecordType, layout_of
+from . import calls, expressions, integers, methods, patterns, places, prelude, sequences
+from .ir import Fault, Unreached, const
+from .values import DEAD, NONE, Int, Items, Ref, Value, integer, kind_name, refs
+
+if TYPE_CHECKING:
+    from .flow import Flow, Label
+
+_IMPORT = "import it at the top of the module"
+_GLOBAL = "an actor keeps nothing outside its state; declare a field"
+_UNSUPPORTED: dict[type, str] = {
+    ast.Try: "a handler cannot catch a fault; test for the case with `if`",
+    ast.With: "`with` is not supported in a handler",
+    ast.Import: _IMPORT,
+    ast.ImportFrom: _IMPORT,
+    ast.Global: _GLOBAL,
+    ast.Nonlocal: _GLOBAL,
+    ast.FunctionDef: "a handler cannot define a function; make it a method, or a function of the module",
+    ast.ClassDef: "a handler cannot define a class; define it in the module",
+}
+_PRELUDE_FAULTS: dict[str, Fault] = {"ZeroDivisionError": "divide_by_zero", "OverflowError": "overflow"}
+
+
+def block(flow: Flow, body: list[ast.stmt]) -> Value:
+    for stmt in body:
+        with flow.at(stmt):
+            _statement(flow, stmt)
+        _prune(flow, stmt)
+    return NONE
+
+
+def _prune(flow: Flow, stmt: ast.stmt) -> None:
+    """Ends the variables that nothing reads after this statement, so that no path copies them."""
+    frame = flow.frame
+    assert frame.liveness
+    for name in frame.names - frame.liveness.after[stmt]:
+        if (frame.serial, name) in flow.variables:
+            flow.variables[frame.serial, name] = DEAD
+
+
+def _statement(flow: Flow, stmt: ast.stmt) -> None:
+    frame = flow.frame
+    match stmt:
+        case ast.Pass() | ast.Expr(value=ast.Constant()) | ast.AnnAssign(value=None):
+            pass
+        case ast.Expr():
+            expressions.evaluate(flow, stmt.value)
+        case ast.Assign():
+            value = expressions.evaluate(flow, stmt.value)
+            key = flow.hold(named(flow, value) if len(stmt.targets) > 1 else value)
+            for target in stmt.targets:
+                assign(flow, target, flow.variables[key])
+            flow.take(key)
+        case ast.AnnAssign(value=ast.expr() as node):
+            assign(flow, stmt.target, _annotated(flow, stmt.annotation, node))
+        case ast.AugAssign():
+            _update(flow, stmt)
+        case ast.If():
+            flow.choose(
+                expressions.condition(flow, stmt.test), lambda: block(flow, stmt.body), lambda: block(flow, stmt.orelse)
+            )
+        case ast.For() | ast.While():
+            flow.labelled(lambda end: _loop(flow, stmt, end))
+        case ast.Break() | ast.Continue():
+            _prune(flow, stmt)
+            label = frame.on_break if isinstance(stmt, ast.Break) else frame.on_continue
+            assert label
+            flow.leave(label)
+        case ast.Return():
+            assert frame.on_return
+            value = expressions.evaluate(flow, stmt.value) if stmt.value else NONE
+            flow.leave(frame.on_return, NONE if len(flow.frames) == 1 else value)
+        case ast.Match():
+            flow.labelled(lambda end: patterns.match(flow, stmt, end))
+        case ast.Assert():
+            flow.choose(expressions.condition(flow, stmt.test), lambda: NONE, lambda: _fail(flow))
+        case ast.Raise(exc=ast.Name() as name) if frame.is_prelude:
+            flow.fault(_PRELUDE_FAULTS.get(name.id, "out_of_bounds"))
+        case ast.Raise():
+            _fail(flow)
+        case ast.Delete(targets=[ast.Subscript() as target]) if not isinstance(target.slice, ast.Slice):
+            items, index = expressions.evaluate_all(flow, [target.value, target.slice])
+            methods.call(flow, items, "pop", [index], {})
+        case ast.Delete():
+            flow.refuse("`del` removes only one element of a list; use `pop` or `clear`")
+        case _:
+            flow.refuse(_UNSUPPORTED.get(type(stmt), "this statement is not supported in a handler"))
+
+
+def _fail(flow: Flow) -> NoReturn:
+    flow.emit({"Fail": const(U16, 0)})
+    raise Unreached
+
+
+def _loop(flow: Flow, stmt: ast.For | ast.While, end: Label) -> Value:
+    frame = flow.frame
+
+    def body(again: Label) -> Value:
+        outer = frame.on_break, frame.on_continue
+        frame.on_break, frame.on_continue = end, again
+        try:
+            return block(flow, stmt.body)
+        finally:
+            frame.on_break, frame.on_continue = outer
+
+    if isinstance(stmt, ast.While):
+        flow.trips.append(sequences.FUEL)
+        try:
+            flow.loop(lambda: expressions.condition(flow, stmt.test), lambda: flow.labelled(body))
+        finally:
+            flow.trips.pop()
+    else:
+        target = stmt.target
+
+        def each(item: Value) -> None:
+            assign(flow, target, item)
+            flow.labelled(body)
+
+        sequences.iterate(flow, expressions.iterable(flow, stmt.iter), each)
+    return block(flow, stmt.orelse)
+
+
+def named(flow: Flow, value: Value) -> Value:
+    """A value as a variable holds it."""
+    if isinstance(value, Items) and value.kind == "list":
+        element = places.element_type(value.parts)
+        value = (
+            places.new_list(flow, value, ListType(element, len(value.parts), True, True))
+            if element
+            else places.frozen(value)
+        )
+    for ref in refs(value):
+        ref.root.made = None
+    if isinstance(value, Int) and not flow.frame.is_prelude:
+        integers.check_size(flow, value)
+        return replace(value, is_literal=False)
+    return value
+
+
+def _annotated(flow: Flow, annotation: ast.expr, node: ast.expr) -> Value:
+    """An annotation gives a new list its capacity. CPython ignores it, so it does nothing else."""
+    value = expressions.evaluate(flow, node)
+    if not isinstance(node, ast.List | ast.ListComp | ast.BinOp) or kind_name(value) != "list":
+        return value
+    names = {}
+    for name in (it.id for it in ast.walk(annotation) if isinstance(it, ast.Name)):
+        try:
+            names[name] = flow.frame.outer_value(name)
+        except LookupError:
+            continue
+    try:
+        ty = layout_of(ast.unparse(annotation), flow.frame.function.__globals__, flow.findings.names | names)
+    except FieldError as error:
+        return flow.refuse(error.cause) if value == Items((), "list") else value
+    return places.new_list(flow, value, plain) if isinstance(plain := places.plain(ty), ListType) else value
+
+
+def assign(flow: Flow, target: ast.expr, value: Value) -> None:
+    with flow.at(target):
+        if isinstance(target, ast.Name):
+            frame = flow.frame.owner(target.id)
+            assert frame
+            held = named(flow, value)
+            flow.variables[frame.serial, target.id] = held
+        elif isinstance(target, ast.Tuple | ast.List):
+            keys = [flow.hold(part) for part in _unpacked(flow, value, len(target.elts))]
+            for part, key in zip(target.elts, keys, strict=True):
+                assign(flow, part, flow.take(key))
+        else:
+            key = flow.hold(value)
+            owner, step = _slot(flow, target)
+            places.write(flow, owner, step, flow.take(key))
+
+
+def _unpacked(flow: Flow, value: Value, count: int) -> list[Value]:
+    length = sequences.length(flow, value)
+    if not length.lo <= count <= length.hi:
+        flow.refuse(f"this {kind_name(value)} cannot be unpacked into {count} targets")
+    flow.fault_if(integers.compare(flow, "Ne", length, integer(count)), "out_of_bounds")
+    return [sequences.element(flow, value, integer(at)) for at in range(count)]
+
+
+def _slot(flow: Flow, target: ast.expr) -> tuple[Ref, str | Int]:
+    """The object that an assignment changes, and its field or index."""
+    if isinstance(target, ast.Attribute):
+        owner = expressions.present(flow, expressions.evaluate(flow, target.value))
+        if not isinstance(owner, Ref) or not isinstance(owner.ty, RecordType):
+            flow.refuse(f"an attribute of {kind_name(owner)} cannot be set; keep the value in a field of the actor")
+        if target.attr not in owner.ty.fields:
+            flow.refuse(f"`{target.attr}` is not a field of {kind_name(owner)}; declare it in the class, with its type")
+        return owner, target.attr
+    if not isinstance(target, ast.Subscript) or isinstance(target.slice, ast.Slice):
+        flow.refuse("only a name, a field or one element can be assigned; write a loop")
+    items, index = expressions.evaluate_all(flow, [target.value, target.slice])
+    owner = methods.changeable(flow, items)
+    return owner, sequences.from_start(flow, owner, index)
+
+
+def _update(flow: Flow, stmt: ast.AugAssign) -> None:
+    target, slot = stmt.target, None
+    if isinstance(target, ast.Name):
+        old = expressions.evaluate(flow, ast.copy_location(ast.Name(target.id, ast.Load()), target))
+    else:
+        owner, step = _slot(flow, target)
+        old, slot = places.read(flow, owner, step), (flow.hold(owner), step)
+    key = flow.hold(old)
+    right = expressions.evaluate(flow, stmt.value)
+    old = flow.take(key)
+    changed = slot and flow.take(slot[0])
+    if isinstance(stmt.op, ast.Add) and kind_name(old) == "list":
+        calls.inline(flow, prelude.extend, [methods.changeable(flow, old, resizes=True), right])
+        return
+    if kind_name(old) == "list":
+        flow.refuse("a list supports only `+=`; write a loop")
+    new = expressions.binary(flow, type(stmt.op).__name__, old, right)
+    if slot and isinstance(changed, Ref):
+        places.write(flow, changed, slot[1], new)
+    else:
+        assign(flow, target, new)

@@ -1,0 +1,321 @@
+"""Runs actor classes in CPython, in one thread and in virtual time, for unit tests and debuggers.
+
+runtime = rf.testing.Runtime(Card)
+assert runtime.ask(Card, 7, Pay(cents=250)) == Total(cents=250)
+"""
+
+from __future__ import annotations
+
+import copy
+import heapq
+import itertools
+import struct
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NoReturn, TypeVar, final, overload
+
+from ._actors import Model, ReplyTo, SharedTable, Topic, actor_declaration, is_message, set_name, tag
+from ._checks import checked
+from ._ctx import Ctx
+from ._errors import ActorError, Error, InvalidError
+from ._handlers import Handler, handlers
+from ._layouts import F32, U16, U32, U64, layout_of
+
+__all__ = ["DeadLetter", "Runtime"]
+
+_T = TypeVar("_T")
+_CLIENT = 0xFFFF
+_DELAY_MS_MAX = 1 << 31
+_WORD = 0xFFFF_FFFF
+
+
+@dataclass(frozen=True)
+class DeadLetter:
+    """A message that no handler took."""
+
+    set: str
+    key: int
+    message: object
+    reason: str
+
+
+@dataclass
+class _Set:
+    number: int
+    cls: type
+    handlers: dict[str, Handler]
+    actors: dict[int, Any] = field(default_factory=dict)
+    draws: dict[int, int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class _Envelope:
+    set: str
+    key: int
+    message: object
+    sender: tuple[int, int]
+    # A broadcast or timer activates no actor.
+    only_for: object = None
+
+
+@final
+class Runtime:
+    """Each class gets a set of its type's name. Messages are handled in the order sent, until none is left.
+
+    What a handler raises comes out of the call, with its traceback. That invocation sends nothing, and its actor starts anew.
+    """
+
+    def __init__(self, *actors: type, now_ms: int = 0, deliveries_max: int = 1_000_000) -> None:
+        self.now_ms = now_ms
+        """Virtual time, which only `advance` moves."""
+        self.dead_letters: list[DeadLetter] = []
+        self._deliveries_max = deliveries_max
+        self._sets: dict[str, _Set] = {}
+        self._queue: deque[_Envelope] = deque()
+        self._timers: list[tuple[int, int, _Envelope]] = []
+        self._serials = itertools.count(1)
+        self._stamp = 0
+        self._replies: dict[int, object] = {}
+        self._topics: dict[str, list[Any]] = {}
+        self._tables: dict[str, tuple[int, Any]] = {}
+        for cls in actors:
+            self.add(cls)
+
+    def add(self, cls: type, *, set: str | None = None) -> None:
+        """Adds a set, by default of the type's name."""
+        self._sets[set or actor_declaration(cls).name] = _Set(len(self._sets) + 1, cls, handlers(cls))
+
+    def _set(self, target: str | type) -> _Set:
+        if (name := set_name(target)) not in self._sets:
+            raise InvalidError(f"there is no set `{name}`; pass its class to Runtime")
+        return self._sets[name]
+
+    def _from_client(self, target: str | type, key: int, message: object) -> int:
+        if type(message).__name__ not in self._set(target).handlers:
+            raise InvalidError(f"set `{set_name(target)}` has no message `{type(message).__name__}`")
+        serial = next(self._serials)
+        self._queue.append(_Envelope(set_name(target), key & U64.hi, copy.deepcopy(message), (_CLIENT, serial)))
+        return serial
+
+    def tell(self, set: str | type, key: int, message: object) -> None:
+        """Handles the message, and all that it causes at this time."""
+        self._from_client(set, key, message)
+        self._run()
+
+    @overload
+    def ask(self, set: str | type, key: int, message: object, *, reply: type[_T], timeout_ms: int = 10_000) -> _T: ...
+    @overload
+    def ask(self, set: str | type, key: int, message: object, *, timeout_ms: int = 10_000) -> Any: ...
+    def ask(
+        self, set: str | type, key: int, message: object, *, reply: type | None = None, timeout_ms: int = 10_000
+    ) -> Any:
+        """Returns the reply. Time advances to the timers that a deferred one waits for."""
+        serial, deadline = self._from_client(set, key, message), self.now_ms + timeout_ms
+        self._run()
+        while self._replies.get(serial, serial) is None and self._timers and self._timers[0][0] <= deadline:
+            self.advance(self._timers[0][0] - self.now_ms)
+        answer = self._replies.pop(serial, None)
+        if answer is None:
+            raise ActorError(f"actor {key} of `{set_name(set)}` has not replied")
+        if reply and not isinstance(answer, reply):
+            raise InvalidError(f"the message is {type(answer).__name__}, not {reply.__name__}")
+        return answer
+
+    def broadcast(self, set: str | type, message: object) -> None:
+        """Tells every active actor of a set."""
+        self._set(set)
+        self._spread(set_name(set), copy.deepcopy(message), (_CLIENT, 0))
+        self._run()
+
+    def advance(self, ms: int) -> None:
+        """Moves time on, and fires the timers that are due, each at its time."""
+        end = self.now_ms + ms
+        while self._timers and self._timers[0][0] <= end:
+            self.now_ms, _, envelope = heapq.heappop(self._timers)
+            self._queue.append(envelope)
+            self._run()
+        self.now_ms = end
+
+    @overload
+    def state(self, set: type[_T], key: int) -> _T | None: ...
+    @overload
+    def state(self, set: str, key: int) -> Any: ...
+    def state(self, set: str | type, key: int) -> Any:
+        """The actor itself, or None if it is not active."""
+        return self._set(set).actors.get(key & U64.hi)
+
+    def published(self, topic: Topic[_T]) -> list[_T]:
+        """All messages of a topic so far."""
+        return list(self._topics.get(topic.name, []))
+
+    def put_table(self, table: SharedTable[_T], rows: Iterable[_T]) -> None:
+        """Makes these rows the table's next version."""
+        row = layout_of(table.row, {}, {})
+        self._put(table.name, tuple(checked(row, copy.deepcopy(it), table.name) for it in rows))
+
+    def put_model(self, model: Model, score: Callable[[list[float]], float | Sequence[float]]) -> None:
+        """Makes a function the model's next version. It takes the features, and returns the score or all outputs."""
+        self._put(model.name, score)
+
+    def _put(self, name: str, content: object) -> None:
+        self._tables[name] = (self._tables.get(name, (0, None))[0] + 1, content)
+
+    def _spread(self, name: str, message: object, sender: tuple[int, int]) -> None:
+        actors = self._sets[name].actors if name in self._sets else {}
+        self._queue.extend(_Envelope(name, key, copy.deepcopy(message), sender, actor) for key, actor in actors.items())
+
+    def _run(self) -> None:
+        for _ in range(self._deliveries_max):
+            if not self._queue:
+                return
+            self._deliver(self._queue.popleft())
+        self._queue.clear()
+        raise Error(f"the actors have not come to rest after {self._deliveries_max} messages")
+
+    def _deliver(self, envelope: _Envelope) -> None:
+        found, key = self._sets.get(envelope.set), envelope.key
+        handler = found.handlers.get(type(envelope.message).__name__) if found else None
+        if found is None or handler is None:
+            self.dead_letters.append(
+                DeadLetter(envelope.set, key, envelope.message, "bad_message" if found else "no_such_set")
+            )
+            return
+        if envelope.only_for is not None and found.actors.get(key) is not envelope.only_for:
+            return
+        # It is put back unless the handler raises or stops it.
+        actor = found.actors.pop(key) if key in found.actors else found.cls()
+        self._stamp = max(self._stamp + 1, self.now_ms << 16)
+        ctx = _Invocation(self, found, envelope, actor)
+        handler.function(*(actor, envelope.message, ctx)[: 2 + handler.takes_ctx])
+        if ctx.is_stopped:
+            found.draws.pop(key, None)
+        else:
+            found.actors[key] = actor
+        for effect in ctx.effects:
+            effect()
+
+
+def _philox(counter: list[int], key: int) -> list[int]:
+    low, high = key, 0
+    for _ in range(10):
+        a, b = 0xD251_1F53 * counter[0], 0xCD9E_8D57 * counter[2]
+        counter = [b >> 32 ^ counter[1] ^ low, b & _WORD, a >> 32 ^ counter[3] ^ high, a & _WORD]
+        low, high = low + 0x9E37_79B9 & _WORD, high + 0xBB67_AE85 & _WORD
+    return counter
+
+
+def _single(value: float) -> float:
+    try:
+        return float(struct.unpack("<f", struct.pack("<f", value))[0])
+    except OverflowError:
+        return value * float("inf")
+
+
+class _Invocation(Ctx):
+    def __init__(self, runtime: Runtime, own: _Set, envelope: _Envelope, actor: object) -> None:
+        self._runtime, self._own, self._envelope, self._actor = runtime, own, envelope, actor
+        self._address, self._sends = (own.number, envelope.key), 0
+        self.effects: list[Callable[[], object]] = []
+        self.is_stopped = False
+
+    def _send(self, message: object, effect: Callable[[Any], object]) -> None:
+        if not is_message(type(message)):
+            raise TypeError(f"{type(message).__name__} cannot be sent; use a class with @rf.message")
+        self._sends += 1
+        if self._sends > (limit := actor_declaration(self._own.cls).max_sends):
+            raise ActorError(f"too_many_sends: one invocation may send {limit} messages; raise max_sends")
+        sent = copy.deepcopy(message)
+        self.effects.append(lambda: effect(sent))
+
+    def tell(self, set: str | type, key: int, message: object, /) -> None:
+        name, key = set_name(set), checked(U64, key, "the key")
+        self._send(message, lambda sent: self._runtime._queue.append(_Envelope(name, key, sent, self._address)))
+
+    def reply(self, message: object, /) -> None:
+        self.reply_to(ReplyTo(self.sender()[1], self.sender()[0]), message)
+
+    def defer_reply(self) -> ReplyTo:
+        number, key = self.sender()
+        if number == _CLIENT:
+            self._runtime._replies.setdefault(key, None)
+        return ReplyTo(key, number)
+
+    def reply_to(self, address: ReplyTo, message: object, /) -> None:
+        runtime, key = self._runtime, address.key
+        if address.set == _CLIENT:
+            self._send(message, lambda sent: runtime._replies.update({key: runtime._replies.get(key) or sent}))
+        else:
+            self.tell(next((name for name, it in runtime._sets.items() if it.number == address.set), ""), key, message)
+
+    def publish(self, topic: Topic[_T], message: _T, /) -> None:
+        if type(message).__name__ != topic.message.__name__:
+            raise TypeError(f"topic `{topic.name}` carries {topic.message.__name__}, not {type(message).__name__}")
+        self._send(message, self._runtime._topics.setdefault(topic.name, []).append)
+
+    def broadcast(self, set: str | type, message: object, /) -> None:
+        self._send(message, lambda sent: self._runtime._spread(set_name(set), sent, self._address))
+
+    def after(self, ms: int, message: object, /) -> None:
+        runtime, own = self._runtime, self._envelope
+        if checked(U32, ms, "the delay") > _DELAY_MS_MAX:
+            raise ActorError(f"delay_too_long: a timer is at most {_DELAY_MS_MAX} ms ahead")
+        due = (runtime.now_ms + ms, next(runtime._serials))
+        self._send(
+            message,
+            lambda sent: heapq.heappush(
+                runtime._timers, (*due, _Envelope(own.set, own.key, sent, self._address, self._actor))
+            ),
+        )
+
+    def key(self) -> int:
+        return self._envelope.key
+
+    def sender(self) -> tuple[int, int]:
+        return self._envelope.sender
+
+    def now(self) -> int:
+        return self._runtime._stamp
+
+    def now_ms(self) -> int:
+        return self._runtime.now_ms
+
+    def _draw(self) -> int:
+        key = self.key()
+        number = self._own.draws.get(key, 0)
+        self._own.draws[key] = number + 1
+        words = _philox([number & _WORD, number >> 32, key & _WORD, key >> 32], tag(self._envelope.set))
+        return sum(word << 32 * at for at, word in enumerate(words))
+
+    def random(self) -> int:
+        return self._draw() & U64.hi
+
+    def random_below(self, bound: int, /) -> int:
+        if checked(U64, bound, "the bound") == 0:
+            raise ZeroDivisionError("no random number is below 0")
+        return self._draw() * bound >> 128
+
+    def table(self, table: SharedTable[_T], /) -> Sequence[_T]:
+        rows: Sequence[_T] = self._runtime._tables.get(table.name, (0, ()))[1]
+        return rows
+
+    def table_version(self, table: SharedTable[_T] | Model, /) -> int:
+        return self._runtime._tables.get(table.name, (0, None))[0]
+
+    def score(self, model: Model, features: Sequence[float], /) -> float:
+        return self.scores(model, features)[0]
+
+    def scores(self, model: Model, features: Sequence[float], /) -> Sequence[float]:
+        if model.name not in self._runtime._tables:
+            raise ActorError(f"out_of_bounds: model `{model.name}` has no version; call put_model")
+        if len(features) != model.width:
+            raise TypeError(f"model `{model.name}` takes {model.width} features, not {len(features)}")
+        scored = self._runtime._tables[model.name][1]([_single(it) for it in features])
+        outputs = [checked(F32, it, model.name) for it in (scored if isinstance(scored, Iterable) else [scored])]
+        return outputs + [0.0] * (model.outputs - len(outputs))
+
+    def stop(self) -> None:
+        self.is_stopped = True
+
+    def fail(self, code: int, /) -> NoReturn:
+        raise ActorError(f"user:{checked(U16, code, 'the code')}")
