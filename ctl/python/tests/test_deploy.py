@@ -6,6 +6,7 @@ import os
 import random
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import generated
@@ -84,12 +85,14 @@ def test_edits_keep_the_state_or_say_how_to_go_on(operator):
 
 
 def test_the_cluster_and_the_test_runtime_give_the_same(operator):
-    from sklearn.linear_model import LinearRegression
+    from sklearn.tree import DecisionTreeRegressor
 
     asyncio.run(deploy_with_asyncio(Animal))
     runtime, key = rf.testing.Runtime(Animal), 2**64 - 2
-    frame = pd.DataFrame({"grams": [0, 1, 0], "key": [0, 0, 1]})
-    operator.put_model = lambda model, _: operator.put_table(model.name, LinearRegression().fit(frame, [0, 1, 1]))
+    frame = pd.DataFrame({"grams": [0, 110, 110], "key": [4, 0, 4]})
+    operator.put_model = lambda model, _: operator.put_table(
+        model.name, DecisionTreeRegressor().fit(frame, [4, 110, 114])
+    )
     operator.put_table(BANDS.name, pd.DataFrame({"below": [50, 500], "name": ["small", "large"]}))
     runtime.put_table(BANDS, [Band(50, "small"), Band(500, "large")])
     answers = []
@@ -107,8 +110,7 @@ def test_the_cluster_and_the_test_runtime_give_the_same(operator):
             it.tell(Animal, key, Leave())
         # The five that were scattered have merged.
         assert meals.get(60).to(Feed) == Feed(10, 4)
-    assert answers[0][1].score == pytest.approx(114)
-    answers[0][1].score = 114
+    assert answers[0][1].score == 114
     assert answers[0] == answers[1] and operator.state(Animal, key) is None
 
 
@@ -125,30 +127,32 @@ def test_a_fault_names_the_line_in_whichever_file(operator):
     cls = load(source)["Card"]
     operator.deploy(cls)
     line = zoo.share.__code__.co_firstlineno + 1
-    with pytest.raises(rf.ActorError, match=rf"divide_by_zero at \S*zoo.py:{line}"):
+    with pytest.raises(rf.ActorError, match=rf"divide_by_zero\) at \S*zoo.py:{line}"):
         operator.ask(cls, 1, "Pay", {"cents": 0})
     operator.ask(cls, 2, "Pay", {"cents": 1})
-    with pytest.raises(rf.ActorError, match=r"overflow at <cell \d+>:18"):
+    with pytest.raises(rf.ActorError, match=r"overflow\) at <cell \d+>:18"):
         operator.ask(cls, 2, "Pay", {"cents": 1})
     with pytest.raises(rf.ActorError):
         operator.ask(cls, 1, "Pay", {"cents": 1})
-    letters = subprocess.check_output([os.environ["RINGFLEET_BINARY"], "get", "deadletters"], text=True)
-    assert f"zoo.py:{line}" in letters
+    command, deadline = [os.environ["RINGFLEET_BINARY"], "get", "deadletters", "faulty"], time.monotonic() + 60
+    while f"zoo.py:{line})" not in (letters := subprocess.check_output(command, text=True)):
+        assert time.monotonic() < deadline, letters
+        time.sleep(0.1)
 
 
 def test_python_and_rust_actors_message_each_other(operator):
     names = load("""
 @rf.message
 class Add:
-    amount: rf.u64
+    amount: int
 
 @rf.message
 class Read:
     pass
 
 @rf.message
-class Total:
-    total: rf.u64
+class Count:
+    total: int
 
 @rf.actor("relay")
 class Relay:
@@ -159,7 +163,7 @@ class Relay:
         ctx.tell("counter", 9_000_001, m)
         ctx.tell("counter", 9_000_001, Read())
 
-    def on_total(self, m: Total, ctx: rf.Ctx):
+    def on_count(self, m: Count, ctx: rf.Ctx):
         ctx.reply_to(self.waiting, m)
 """)
     operator.deploy(names["Relay"])
@@ -218,7 +222,7 @@ def test_the_program_runs_in_a_notebook_and_again_after_an_edit(tmp_path):
     nbclient.NotebookClient(notebook, allow_errors=True, resources={"metadata": {"path": tmp_path}}).execute()
     first, _, edited, failed = (cell.outputs for cell in notebook.cells)
     assert (first[0].get("text"), edited[0].get("text")) == ("250\n", "2\n"), (first, edited)
-    assert "divide_by_zero at Cell In[2]:2" in failed[0].evalue
+    assert "(divide_by_zero) at Cell In[2]:2" in failed[0].evalue
 
 
 def test_the_tutorial_does_what_it_says(tmp_path):

@@ -16,6 +16,10 @@ NAMES = ["a", "b"]
 class Point:
     n: int = 0
 
+@rf.record
+class Box:
+    p: Point
+
 @rf.message
 class Input:
     i: int
@@ -37,6 +41,7 @@ class Actor:
     name: rf.Bounded[str, 8]
     a: Point
     b: Point
+    box: Box
     points: rf.Bounded[list[Point], 4]
     ring: rf.Fixed[list[Point], 2]
     items: rf.Bounded[list[int], 4]
@@ -88,6 +93,20 @@ REFUSED = {
     "p = Point()\nself.a = p\nself.a.n = 1\nself.n = p.n": "has been changed since",
     "old = self.ring[m.i]\nself.ring[0] = Point()\nself.ring[1].n = 5\nself.n = old.n": "has been changed since",
     "p = self.a if m.i else self.b\np.n = 1": "may also be stored elsewhere",
+    "p = Point(1)\nself.box = Box(p)\nself.box.p.n = 5\nself.n = p.n": "has been changed since",
+    "p = Point(1)\nq = p if m.i else Point(2)\nself.a = q\np.n = 7": "may also be stored elsewhere",
+    "self.a.n += 1\nself.a, self.b = [Point()] * 2": "in two places",
+    "self.a.n += 1\nself.box = Box(self.a)": "in two places",
+    "self.ring[0].n += 1\nsome = self.ring[1:]\nself.a = some[0]": "in two places",
+    "some = [p for p in self.ring]\nif m.i: self.ring[0].n = 1; self.n = some[0].n": "may also be stored elsewhere",
+    "list(self.ring).pop().n = 1": "may also be stored elsewhere",
+    "best = max(self.ring[:], key=lambda p: p.n)\nself.ring[0].n = 9\nself.n = best.n": "deepcopy",
+    "self.items.sort(key=lambda k: ctx.random())": "may not change anything",
+    "self.x = 2**128 if m.i else 1": "write it as a float",
+    "more = sorted(m.items)\nmore.append(1)": "give it a capacity",
+    "labels = ['', '']\nlabels[0] = self.name": "annotate the list",
+    "s = ''\nfor k in m.items: s += 'x'; self.name = s": "grows with each iteration",
+    "v = 1\nfor k in m.items: v = (v, v); self.n = len(v)": "give it one type",
     "self.points.pop().n = 1\nself.points.append(self.points[0])": "in two places",
 }
 
@@ -108,10 +127,10 @@ def test_a_refusal_in_a_helper_reads_like_a_traceback():
         rf.build(load(source("self.n = 1 + factorial(m.i)"))["Actor"])
     expected = """\
         `factorial` calls itself; write a loop
-          File "FILE", line 37, in on_input
+          File "FILE", line 42, in on_input
             self.n = 1 + factorial(m.i)
                          ^^^^^^^^^^^^^^
-          File "FILE", line 18, in factorial
+          File "FILE", line 22, in factorial
             return n * factorial(n - 1) if n else 1
                        ^^^^^^^^^^^^^^^^"""
     assert str(refused.value) == textwrap.dedent(expected).replace("FILE", refused.value.filename)
@@ -136,10 +155,16 @@ def test_a_wrong_declaration_is_shown_too(line):
     assert DECLARATIONS[line] in str(refused.value) and f"    {line}\n" in str(refused.value)
 
 
+def test_a_default_that_repeats_a_record_has_distinct_ones():
+    twins = Twins(source("self.slots[m.i].n += 1") + "    slots: rf.Fixed[list[Point], 3] = [Point()] * 3\n")
+    assert twins.send("Input", 0, twins.watched["Point"](), []) is None
+    assert [it.n for it in twins.actor.slots] == [1, 0, 0]
+
+
 def test_limits_are_named():
     with pytest.raises(rf.CompileError, match="the limit is 4096"):
         rf.build(load(source("pass") + "    more: rf.Fixed[list[int], 600]\n")["Actor"])
-    with pytest.raises(rf.CompileError, match="beyond a limit.*steps"):
+    with pytest.raises(rf.CompileError, match="a message could take .* steps"):
         rf.build(load(source("while m.i:\n" + "    self.n = self.n * 3 % 1001\n" * 500))["Actor"])
 
 
@@ -157,6 +182,13 @@ SHARING = [
     "found: rf.Bounded[list[Point], 4] = []\nfor k in m.items:\n    p = Point()\n    p.n = k\n    found.append(p)\nself.points = found",
     "grid = [[0, 1], [2, 3]]\nrow = grid[m.i % 2]\nrow[-1] = 9\nself.n = grid[0][1]",
     "match m.point, m.items:\n    case Point(n=2), [a, b]:\n        self.n = a - b\n    case Point(n), _:\n        self.n = n",
+    "self.ring[m.i % 2].n += m.i\nself.n = sorted(self.ring, key=lambda p: (-p.n, 0))[0].n + len(self.ring[1:])\nself.ring[0].n += 1",
+    "self.a.n += m.i\nself.n = Box(self.a).p.n\nself.a.n += 1",
+    "self.items = self.items[-2:] + [m.i]\nself.items.append(1)\nself.items[-1] += self.items.pop()",
+    "previous = None\nfor at, k in enumerate(m.items):\n    if at > 0:\n        self.n += k - previous\n    previous = k",
+    "lo, hi = [0, 0], [1, 1]\nlo[m.i % 2] = m.i\nself.n = sum(lo) + sum(hi)",
+    "s = max(m.i - 2.5, 0)\npair = (s, True) if m.i % 2 else (s, False)\nself.x = pair[0] + pair[1]",
+    "self.n = 0xFF & (m.i * 2**62 * 5 + 3) ^ ~ctx.key() & 7",
     "for k in m.items:\n    last = k\nself.n = last",
     "self.items += m.items[:1]\nif len(self.items) > 2:\n    del self.items[0]\n    self.items.remove(1)",
 ]

@@ -31,7 +31,8 @@ def test_messages_timers_topics_tables_and_models():
     assert (seen.grams, seen.bands, seen.score) == (106, [Band(500, "large")], 113.0)
     runtime.tell(Animal, 7, Leave())
     runtime.advance(60_000)
-    assert runtime.state(Animal, 7) is None and runtime.dead_letters == []
+    assert runtime.state(Animal, 7) is None and [it.reason for it in runtime.dead_letters] == ["actor_gone"]
+    assert runtime.ask(Animal, "a", Look()).key == 0xAF63_DC4C_8601_EC8C
 
 
 def test_what_a_handler_raises_comes_out_with_its_line_and_sends_nothing():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import dataclasses
 import functools
 import inspect
@@ -49,7 +48,7 @@ def _declare(cls: type[_T], kind: Literal["record", "message", "actor"], frame: 
             continue
         default = vars(cls).get(name, dataclasses.MISSING)
         if isinstance(default, list) or declaration(type(default)):
-            setattr(cls, name, dataclasses.field(default_factory=functools.partial(copy.deepcopy, default)))
+            setattr(cls, name, dataclasses.field(default_factory=functools.partial(_checks.unshared, default)))
         elif default is dataclasses.MISSING and kind == "actor":
             setattr(cls, name, dataclasses.field(default_factory=functools.partial(_zero_of, cls, name)))
     if "__dataclass_fields__" not in vars(cls):
@@ -180,11 +179,17 @@ class Model:
         return self.features if isinstance(self.features, int) else len(self.features)
 
 
+def text_hash(text: str) -> int:
+    """64-bit FNV-1a."""
+    hashed = 0xCBF2_9CE4_8422_2325
+    for byte in text.encode():
+        hashed = (hashed ^ byte) * 0x0100_0000_01B3 % (1 << 64)
+    return hashed
+
+
 def tag(name: str) -> int:
     """The hash by which programs name sets, topics and tables."""
-    hashed = 0xCBF2_9CE4_8422_2325
-    for byte in name.encode():
-        hashed = (hashed ^ byte) * 0x0100_0000_01B3 % (1 << 64)
+    hashed = text_hash(name)
     return (hashed >> 32 ^ hashed) & 0xFFFF_FFFF or 1
 
 

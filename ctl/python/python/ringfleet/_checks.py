@@ -5,8 +5,10 @@ from __future__ import annotations
 import copy
 import dataclasses
 import enum
+import functools
 import math
 import operator
+import re
 import struct
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
@@ -20,6 +22,7 @@ from ._layouts import (
     ListType,
     RecordType,
     TextType,
+    declaration,
     describe,
     record_type,
 )
@@ -125,6 +128,31 @@ def default_of(it: dataclasses.Field[Any]) -> Any:
     return it.default if it.default_factory is dataclasses.MISSING else it.default_factory()
 
 
+def unshared(value: Any) -> Any:
+    """A deep copy in which no object stands twice, as bytes would give it."""
+    if isinstance(value, list):
+        return [unshared(item) for item in value]
+    if declaration(type(value)):
+        value = copy.copy(value)
+        for name in record_type(type(value)).fields:
+            set_field(value, name, unshared(getattr(value, name)))
+    return value
+
+
+def repeats_a_record(*values: Any) -> bool:
+    """Whether one stands twice in them."""
+    seen, left = set[int](), list(values)
+    while left:
+        if isinstance(value := left.pop(), list | tuple):
+            left += value
+        elif declaration(type(value)):
+            if id(value) in seen:
+                return True
+            seen.add(id(value))
+            left += (getattr(value, name) for name in record_type(type(value)).fields)
+    return False
+
+
 def zero(ty: Layout) -> Any:
     """The value of a state's field without a default. Records have the defaults that they declare."""
     match ty:
@@ -157,10 +185,20 @@ def from_fields(ty: Layout, value: Any) -> Any:
     """The inverse of `to_fields`."""
     if isinstance(ty, EnumType) and isinstance(value, str):
         return ty.cls[value]
+    if isinstance(ty, ListType) and isinstance(value, dict):
+        value = [value[at] for at in range(len(value))]
     if isinstance(ty, ListType) and isinstance(value, list | tuple):
         return [from_fields(ty.element, item) for item in value]
     if isinstance(ty, RecordType) and isinstance(value, Mapping):
-        return ty.cls(
-            **{name: from_fields(ty.fields[name], it) if name in ty.fields else it for name, it in value.items()}
-        )
-    return copy.deepcopy(value)
+        fields = _nested(value).items()
+        return ty.cls(**{name: from_fields(ty.fields[name], it) if name in ty.fields else it for name, it in fields})
+    return value
+
+
+def _nested(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Clients get the fields of inner records under their paths, such as `point.x` and `points[0].x`."""
+    nested: dict[Any, Any] = {}
+    for path, value in fields.items():
+        *outer, last = (int(step) if step.isdigit() else step for step in re.findall(r"[^.\[\]]+", path))
+        functools.reduce(lambda within, step: within.setdefault(step, {}), outer, nested)[last] = value
+    return nested

@@ -35,7 +35,7 @@ def handlers(cls: type) -> dict[str, Handler]:
             continue
         parameters = list(inspect.signature(function).parameters.values())
         advice = f"write `def {name}(self, m: Message, ctx: rf.Ctx)`, where the class has @rf.message"
-        if len(parameters) not in (2, 3):
+        if len(parameters) not in (2, 3) or any(it.kind > it.POSITIONAL_OR_KEYWORD for it in parameters):
             raise HandlerError(f"a handler takes a message and the context; {advice}", function)
         try:
             message = evaluate(parameters[1].annotation, function.__globals__, declared.names)

@@ -86,6 +86,8 @@ class ListType:
     capacity: int
     is_fixed: bool
     is_plain: bool = field(default=False, compare=False)
+    # The author has not written its capacity.
+    is_inferred: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, eq=False)
@@ -241,6 +243,14 @@ def record_type(cls: type) -> RecordType:
         return declared.layout
     if declared.is_resolving:
         raise FieldError(f"`{cls.__name__}` contains itself; keep the key of another actor instead")
+    options = vars(cls)["__dataclass_params__"]
+    if options.frozen or not options.eq:
+        raise FieldError("`frozen=True` and `eq=False` are not supported; remove @dataclass", cls)
+    for name, it in vars(cls)["__dataclass_fields__"].items():
+        if not it.init or not it.compare or "InitVar" in str(it.type):
+            raise FieldError(
+                "`init=False`, `compare=False` and `InitVar` are not supported; use a plain field", cls, name
+            )
     declared.is_resolving = True
     fields, merges = {}, {}
     try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any, TypeVar
 
@@ -42,5 +43,6 @@ def as_object(cls: type[_T], fields: Mapping[str, Any], name: str | None = None)
 
 def reply_class(request: object, name: str, fields: Mapping[str, Any]) -> type | None:
     """The latest class with this name and these fields, from the request's module if it has one."""
-    fitting = [cls for cls in message_classes(name) if set(cls.__dataclass_fields__) == set(fields)]  # type: ignore[attr-defined]
+    names = {re.split(r"[.\[]", path)[0] for path in fields}
+    fitting = [cls for cls in message_classes(name) if set(cls.__dataclass_fields__) == names]  # type: ignore[attr-defined]
     return min(fitting, key=lambda cls: cls.__module__ != type(request).__module__, default=None)

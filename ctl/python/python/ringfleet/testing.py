@@ -6,7 +6,6 @@ assert runtime.ask(Card, 7, Pay(cents=250)) == Total(cents=250)
 
 from __future__ import annotations
 
-import copy
 import heapq
 import itertools
 import struct
@@ -15,8 +14,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NoReturn, TypeVar, final, overload
 
-from ._actors import Model, ReplyTo, SharedTable, Topic, actor_declaration, is_message, set_name, tag
-from ._checks import checked
+from ._actors import Model, ReplyTo, SharedTable, Topic, actor_declaration, is_message, set_name, tag, text_hash
+from ._checks import checked, unshared
 from ._ctx import Ctx
 from ._errors import ActorError, Error, InvalidError
 from ._handlers import Handler, handlers
@@ -64,6 +63,7 @@ class Runtime:
     """Each class gets a set of its type's name. Messages are handled in the order sent, until none is left.
 
     What a handler raises comes out of the call, with its traceback. That invocation sends nothing, and its actor starts anew.
+    Other messages wait for the next call.
     """
 
     def __init__(self, *actors: type, now_ms: int = 0, deliveries_max: int = 1_000_000) -> None:
@@ -91,24 +91,26 @@ class Runtime:
             raise InvalidError(f"there is no set `{name}`; pass its class to Runtime")
         return self._sets[name]
 
-    def _from_client(self, target: str | type, key: int, message: object) -> int:
+    def _from_client(self, target: str | type, key: int | str, message: object) -> int:
         if type(message).__name__ not in self._set(target).handlers:
             raise InvalidError(f"set `{set_name(target)}` has no message `{type(message).__name__}`")
         serial = next(self._serials)
-        self._queue.append(_Envelope(set_name(target), key & U64.hi, copy.deepcopy(message), (_CLIENT, serial)))
+        self._queue.append(_Envelope(set_name(target), _number(key), unshared(message), (_CLIENT, serial)))
         return serial
 
-    def tell(self, set: str | type, key: int, message: object) -> None:
+    def tell(self, set: str | type, key: int | str, message: object) -> None:
         """Handles the message, and all that it causes at this time."""
         self._from_client(set, key, message)
         self._run()
 
     @overload
-    def ask(self, set: str | type, key: int, message: object, *, reply: type[_T], timeout_ms: int = 10_000) -> _T: ...
-    @overload
-    def ask(self, set: str | type, key: int, message: object, *, timeout_ms: int = 10_000) -> Any: ...
     def ask(
-        self, set: str | type, key: int, message: object, *, reply: type | None = None, timeout_ms: int = 10_000
+        self, set: str | type, key: int | str, message: object, *, reply: type[_T], timeout_ms: int = 10_000
+    ) -> _T: ...
+    @overload
+    def ask(self, set: str | type, key: int | str, message: object, *, timeout_ms: int = 10_000) -> Any: ...
+    def ask(
+        self, set: str | type, key: int | str, message: object, *, reply: type | None = None, timeout_ms: int = 10_000
     ) -> Any:
         """Returns the reply. Time advances to the timers that a deferred one waits for."""
         serial, deadline = self._from_client(set, key, message), self.now_ms + timeout_ms
@@ -125,25 +127,28 @@ class Runtime:
     def broadcast(self, set: str | type, message: object) -> None:
         """Tells every active actor of a set."""
         self._set(set)
-        self._spread(set_name(set), copy.deepcopy(message), (_CLIENT, 0))
+        self._spread(set_name(set), unshared(message), (_CLIENT, 0))
         self._run()
 
     def advance(self, ms: int) -> None:
         """Moves time on, and fires the timers that are due, each at its time."""
-        end = self.now_ms + ms
+        end, fired = self.now_ms + checked(U64, ms, "ms"), 0
         while self._timers and self._timers[0][0] <= end:
+            fired = fired + 1 if self._timers[0][0] == self.now_ms else 1
+            if fired > self._deliveries_max:
+                raise Error(f"time has not moved after {self._deliveries_max} timers; give `ctx.after` a delay")
             self.now_ms, _, envelope = heapq.heappop(self._timers)
             self._queue.append(envelope)
             self._run()
         self.now_ms = end
 
     @overload
-    def state(self, set: type[_T], key: int) -> _T | None: ...
+    def state(self, set: type[_T], key: int | str) -> _T | None: ...
     @overload
-    def state(self, set: str, key: int) -> Any: ...
-    def state(self, set: str | type, key: int) -> Any:
+    def state(self, set: str, key: int | str) -> Any: ...
+    def state(self, set: str | type, key: int | str) -> Any:
         """The actor itself, or None if it is not active."""
-        return self._set(set).actors.get(key & U64.hi)
+        return self._set(set).actors.get(_number(key))
 
     def published(self, topic: Topic[_T]) -> list[_T]:
         """All messages of a topic so far."""
@@ -152,7 +157,7 @@ class Runtime:
     def put_table(self, table: SharedTable[_T], rows: Iterable[_T]) -> None:
         """Makes these rows the table's next version."""
         row = layout_of(table.row, {}, {})
-        self._put(table.name, tuple(checked(row, copy.deepcopy(it), table.name) for it in rows))
+        self._put(table.name, tuple(checked(row, unshared(it), table.name) for it in rows))
 
     def put_model(self, model: Model, score: Callable[[list[float]], float | Sequence[float]]) -> None:
         """Makes a function the model's next version. It takes the features, and returns the score or all outputs."""
@@ -163,10 +168,10 @@ class Runtime:
 
     def _spread(self, name: str, message: object, sender: tuple[int, int]) -> None:
         actors = self._sets[name].actors if name in self._sets else {}
-        self._queue.extend(_Envelope(name, key, copy.deepcopy(message), sender, actor) for key, actor in actors.items())
+        self._queue.extend(_Envelope(name, key, unshared(message), sender, actor) for key, actor in actors.items())
 
     def _run(self) -> None:
-        for _ in range(self._deliveries_max):
+        for _ in range(self._deliveries_max + 1):
             if not self._queue:
                 return
             self._deliver(self._queue.popleft())
@@ -182,6 +187,8 @@ class Runtime:
             )
             return
         if envelope.only_for is not None and found.actors.get(key) is not envelope.only_for:
+            if envelope.sender == (found.number, key):
+                self.dead_letters.append(DeadLetter(envelope.set, key, envelope.message, "actor_gone"))
             return
         # It is put back unless the handler raises or stops it.
         actor = found.actors.pop(key) if key in found.actors else found.cls()
@@ -194,6 +201,11 @@ class Runtime:
             found.actors[key] = actor
         for effect in ctx.effects:
             effect()
+
+
+def _number(key: int | str) -> int:
+    """A text stands for its hash."""
+    return text_hash(key) if isinstance(key, str) else int(checked(U64, key, "the key"))
 
 
 def _philox(counter: list[int], key: int) -> list[int]:
@@ -225,7 +237,7 @@ class _Invocation(Ctx):
         self._sends += 1
         if self._sends > (limit := actor_declaration(self._own.cls).max_sends):
             raise ActorError(f"too_many_sends: one invocation may send {limit} messages; raise max_sends")
-        sent = copy.deepcopy(message)
+        sent = unshared(message)
         self.effects.append(lambda: effect(sent))
 
     def tell(self, set: str | type, key: int, message: object, /) -> None:

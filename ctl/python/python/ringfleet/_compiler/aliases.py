@@ -11,10 +11,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from .._layouts import Layout, describe, within
+from .._layouts import Layout, ListType, RecordType, describe, within
 from . import places
 from .frames import refusal
-from .values import Int, Path, Ref, Root, RootKind, Share, Value, kind_name, mapped
+from .values import TRUE, Int, Path, Ref, Root, RootKind, Share, Value, kind_name, mapped, refs
 
 if TYPE_CHECKING:
     from .flow import Findings, Flow
@@ -51,21 +51,30 @@ def check_read(flow: Flow, ref: Ref, *more: str | None) -> None:
         )
 
 
+def _is_held(flow: Flow, ref: Ref) -> bool:
+    """Whether a list or record that is in use, and not in the state, may have a copy of this object."""
+    roots = {it.root for value in (ref, *flow.variables.values()) for it in refs(value) if it.root.kind == "local"}
+    return any(ref.ty in within(root.local.ty) and (root.is_taken or root.local.ty != ref.ty) for root in roots)
+
+
 def will_change(flow: Flow, ref: Ref) -> None:
     """A field or an element of this object is about to be set."""
     if ref.root.kind in ("message", "constant"):
         what = "a message" if ref.root.kind == "message" else "a constant or a table's row"
         flow.refuse(f"{what} cannot be changed; change a `copy.deepcopy(...)` of it, or use `dataclasses.replace`")
-    if any(_starts(ref.path, it.path) for it in ref.shares):
+    is_inner = bool(ref.steps) or ref.root.is_taken
+    is_lent = is_inner and flow.type_key(ref.ty) in flow.variables
+    if any(_starts(ref.path, it.path) for it in ref.shares) or is_lent and _is_held(flow, ref):
         flow.refuse(
             f"this {kind_name(ref)} may also be stored elsewhere, where CPython would change it too; "
             "change it through the field that holds it, or store a `copy.deepcopy(...)` of it"
         )
-    if ref.steps or ref.root.is_taken:
+    flow.effects += 1
+    if is_inner:
         flow.findings.changed.setdefault(ref.ty, flow.positions())
 
     def stale(other: Ref) -> Ref:
-        hit = {it for it in other.shares if it.other == ref.root.kind and ref.ty in within(it.ty)}
+        hit = {it for it in other.shares if (is_lent or it.other == ref.root.kind) and ref.ty in within(it.ty)}
         return replace(other, shares=other.shares | {replace(it, is_stale=True) for it in hit}) if hit else other
 
     _update(flow, stale)
@@ -86,24 +95,46 @@ def will_replace(flow: Flow, root: Root, steps: tuple[str | Int, ...], *, is_tak
     _update(flow, detach)
 
 
-def share_forever(flow: Flow, ty: Layout) -> None:
+def share(flow: Flow, ty: Layout, into: RootKind) -> None:
+    """An object gets a second place. Outside the state, that is noted by its type among the variables, for the paths from here."""
     for part in within(ty):
-        flow.findings.shared.setdefault(part, flow.positions())
+        if into == "state":
+            flow.findings.shared.setdefault(part, flow.positions())
+        elif isinstance(part, ListType | RecordType):
+            flow.variables[flow.type_key(part)] = TRUE
 
 
 def will_store(flow: Flow, ref: Ref, into: RootKind) -> None:
     """This object is about to be stored in memory of that kind."""
     if ref.root.kind in ("state", "constant") or any(_overlap(it.path, ref.path) for it in ref.shares):
-        share_forever(flow, ref.ty)
+        share(flow, ref.ty, into)
+    # The object may be, or hold, one that was shared on its way here.
+    for part in list(within(ref.ty))[not ref.steps and not ref.root.is_taken :]:
+        if ref.root.kind == "local" and flow.type_key(part) in flow.variables:
+            share(flow, part, into)
+    may_be_copy = any(it.other == "local" and _overlap(it.path, ref.path) for it in ref.shares)
 
     def mark(other: Ref) -> Ref:
         # Copies of this object now have a twin there as well.
         more = {replace(it, other=into) for it in other.shares if it.other == ref.root.kind != "state"}
         if other.root is ref.root and ref.root.kind in ("local", "message"):
             more.add(Share(ref.path, ref.ty, into))
+        elif may_be_copy and other.root.kind == "local" and not other.steps and other.ty in within(ref.ty):
+            # This may be its original.
+            more.add(Share((), other.ty, into))
         return replace(other, shares=other.shares | more) if more else other
 
     _update(flow, mark)
+
+
+def will_copy_list(flow: Flow, ref: Ref, into: RootKind) -> None:
+    """A record's field is about to take this list. CPython copies it too, and its inner lists, but not its records."""
+    ty: Layout = ref.ty
+    steps = ref.steps
+    while isinstance(ty, ListType):
+        steps, ty = (*steps, Int(None, 0, ty.capacity - 1)), ty.element
+    if isinstance(ty, RecordType):
+        will_store(flow, replace(ref, steps=steps, ty=ty), into)
 
 
 def check_class(findings: Findings) -> None:

@@ -6,6 +6,7 @@ import copy
 import dataclasses
 import functools
 import math
+import re
 import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -37,12 +38,12 @@ from .values import (
     Lazy,
     Ref,
     Root,
-    Static,
     Text,
     Value,
     floating,
     integer,
     kind_name,
+    refs,
 )
 
 if TYPE_CHECKING:
@@ -89,9 +90,7 @@ def _inlined(function: Callable[..., Any]) -> Callable[..., Value]:
 def _len(flow: Flow, value: Value, /) -> Value:
     if isinstance(value := expressions.present(flow, value), Text):
         return calls.inline(flow, prelude.characters, [value]) if value.known is None else integer(len(value.known))
-    if isinstance(value, Static) and isinstance(value.it, dict | set | frozenset):
-        return integer(len(value.it))
-    return sequences.length(flow, value)
+    return sequences.length(flow, expressions.elements(flow, value))
 
 
 def _range(flow: Flow, first: Value, stop: Value | None = None, step: Value = ONE, /) -> Value:
@@ -100,13 +99,13 @@ def _range(flow: Flow, first: Value, stop: Value | None = None, step: Value = ON
 
 
 def _enumerate(flow: Flow, items: Value, /, start: Value = ZERO) -> Value:
-    return Lazy("enumerate", (statements.named(flow, items), numbers.as_int(flow, start)))
+    return Lazy("enumerate", (statements.named(flow, expressions.elements(flow, items)), numbers.as_int(flow, start)))
 
 
 def _zip(flow: Flow, *parts: Value, strict: Value = FALSE) -> Value:
     if strict != FALSE and len(parts) > 1:
         return flow.refuse("`strict` is not supported; compare the lengths with `len`")
-    return Lazy("zip", parts)
+    return Lazy("zip", tuple(expressions.elements(flow, part) for part in parts))
 
 
 def _reversed(flow: Flow, items: Value, /) -> Value:
@@ -157,7 +156,7 @@ def _rounding(op: str) -> Callable[..., Value]:
 
 
 def _float(flow: Flow, value: Value = ZERO, /) -> Value:
-    if isinstance(value, Text) and str(value.known).lower().lstrip("+-") in ("inf", "infinity", "nan"):
+    if isinstance(value, Text) and re.fullmatch("[+-]?(inf|infinity|nan)", str(value.known).lower()):
         return floating(float(value.known))
     return numbers.as_float(flow, value)
 
@@ -202,6 +201,8 @@ def _copy(flow: Flow, value: Value, /) -> Value:
 def _deepcopy(flow: Flow, value: Value, /) -> Value:
     value = expressions.present(flow, value)
     if isinstance(value, Items):
+        if len(list(refs(value))) > 1:
+            flow.refuse("`deepcopy` would keep an object that stands twice here as one; copy each by itself")
         parts = tuple(_deepcopy(flow, part) for part in value.parts)
         return places.frozen(Items(parts)) if value.kind == "tuple" else Items(parts, "list")
     if not isinstance(value, Ref):
@@ -221,6 +222,14 @@ def _instruction(flow: Flow, name: Value, *arguments: Value) -> Value:
     assert isinstance(name, Text)
     op = arith("Rem") if name.known == "Rem" else name.known
     return Float(flow.op(op, F64, *(numbers.as_float(flow, it).op for it in arguments)))
+
+
+def _call_without_effects(flow: Flow, key: Value, item: Value) -> Value:
+    before = flow.effects
+    calls.apply(flow, key, [item], {})
+    if flow.effects != before:
+        flow.refuse("a sort's key may not change anything or draw random numbers; put the keys into records first")
+    return NONE
 
 
 def _is_float(flow: Flow, value: Value) -> Value:
@@ -271,6 +280,7 @@ _TABLE: list[tuple[Any, Callable[..., Value]]] = [
     (prelude.library, _library),
     (prelude.instruction, _instruction),
     (prelude.is_float, _is_float),
+    (prelude.call_without_effects, _call_without_effects),
     (prelude.present, lambda flow, value: expressions.present(flow, value)),
     (prelude.swap, lambda flow, *arguments: methods.swap(flow, *arguments)),
     (prelude.byte_count, lambda flow, text: sequences.text_bytes(flow, text)),

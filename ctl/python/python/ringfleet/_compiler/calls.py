@@ -17,7 +17,7 @@ from .._checks import checked, default_of
 from .._layouts import RecordType, declaration, encode, record_type
 from . import builtin, context, expressions, methods, places, prelude, sequences, statements
 from .frames import Frame
-from .ir import Const, Operand
+from .ir import Const
 from .liveness import Liveness, assigned
 from .values import CTX, Lazy, Member, Ref, Static, Value, is_plain_enum, kind_name
 
@@ -33,7 +33,7 @@ _liveness = lru_cache(maxsize=1024)(Liveness)
 def call(flow: Flow, node: ast.Call) -> Value:
     if any(keyword.arg is None for keyword in node.keywords):
         flow.refuse("`**` cannot unpack arguments; write them one by one")
-    name = node.func.attr if isinstance(node.func, ast.Attribute) else None
+    name = flow.frame.mangled(node.func.attr) if isinstance(node.func, ast.Attribute) else None
     subject = expressions.present(
         flow, expressions.evaluate(flow, node.func.value if isinstance(node.func, ast.Attribute) else node.func)
     )
@@ -75,7 +75,12 @@ def apply(flow: Flow, callee: Value, arguments: list[Value], keywords: dict[str,
         return invoke(flow, known, getattr(it, "__name__", ""), arguments, keywords)
     if declaration(it):
         return _construct(flow, class_layout(flow, it), arguments, keywords)
-    if isinstance(it, type) and issubclass(it, enum.Enum) and len(arguments) == 1 and "_missing_" not in vars(it):
+    if (
+        isinstance(it, type)
+        and issubclass(it, enum.Enum)
+        and len(arguments) == 1
+        and it._missing_.__func__ is enum.Enum._missing_.__func__  # type: ignore[attr-defined]
+    ):
         cases = [(expressions.lift(flow, member.value), expressions.lift(flow, member)) for member in it]
         if isinstance(arguments[0], Member) and arguments[0].ty.cls is it:
             return arguments[0]
@@ -186,10 +191,9 @@ def _construct(flow: Flow, ty: RecordType, arguments: list[Value], keywords: dic
 
 
 def build_record(flow: Flow, ty: RecordType, given: dict[str, Value]) -> Ref:
-    operands = places.converted_all(
-        flow, list(given.values()), [ty.fields[name] for name in given], "local", is_plain=False
-    )
-    fields: dict[str, Operand] = dict(zip(given, operands, strict=True))
+    # They are held, so that an object that stands twice among them is seen to be shared.
+    keys = {name: flow.hold(value) for name, value in given.items()}
+    fields = {name: places.to_field(flow, flow.take(key), ty.fields[name], "local") for name, key in keys.items()}
     for it in dataclasses.fields(ty.cls):
         if it.name not in fields:
             field_type, label = ty.fields[it.name], f"{ty.cls.__name__}.{it.name}"

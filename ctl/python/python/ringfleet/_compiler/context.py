@@ -21,6 +21,7 @@ _TIMER_BYTES_MAX = 32
 
 def _invoke(flow: Flow, name: str, words: list[Operand | Named], message: object = None, *gives: Layout) -> list[Local]:
     results = [Local(ty) for ty in gives]
+    flow.effects += message is not None or name.startswith("random")
     position = library()["calls"].index(name)
     flow.emit({"Ctx": {"call": position, "args": words, "message": message, "results": [Id(it) for it in results]}})
     return results

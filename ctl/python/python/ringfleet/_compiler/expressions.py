@@ -6,7 +6,6 @@ import ast
 import enum
 import inspect
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any
 
@@ -35,12 +34,14 @@ from .values import (
     floating,
     integer,
     kind_name,
+    refs,
     text,
 )
 
 if TYPE_CHECKING:
     from .flow import Flow
 
+_TUPLE_DEPTH_MAX = 6
 _UNSUPPORTED: dict[type, str] = {
     ast.JoinedStr: "f-strings are not supported; send numbers in fields, and format them in the client",
     ast.Dict: "a dict must be a constant of the module; in the state, use a bounded list of records",
@@ -57,6 +58,8 @@ _UNSUPPORTED: dict[type, str] = {
 def lift(flow: Flow, it: object) -> Value:
     """A constant."""
     if isinstance(it, enum.Enum):
+        if special := calls.special_method(type(it)):
+            flow.refuse(f"compiled code does not call `{special.__qualname__}`; make it a method with a plain name")
         try:
             return Member(const(enum_type(type(it)), it))
         except FieldError as error:
@@ -68,6 +71,8 @@ def lift(flow: Flow, it: object) -> Value:
     if type(it) is float:
         return floating(it)
     if type(it) is str:
+        if it.encode(errors="ignore").decode() != it:
+            flow.refuse("this string has no UTF-8; remove its surrogates")
         return text(it)
     if type(it) is range:
         return sequences.new_range(flow, integer(it.start), integer(it.stop), integer(it.step))
@@ -83,6 +88,14 @@ def entries(flow: Flow, table: dict[Any, Any]) -> list[tuple[Value, Value]]:
     if type(table) is not dict:
         flow.refuse(f"{type(table).__name__} is not supported; use a plain dict")
     return [(lift(flow, key), lift(flow, value)) for key, value in table.items()]
+
+
+def elements(flow: Flow, value: Value) -> Value:
+    """A constant dict, set or enum as the tuple that iterating it gives."""
+    is_collection = isinstance(value, Static) and (
+        type(value.it) in (dict, set, frozenset) or isinstance(value.it, enum.EnumMeta)
+    )
+    return lift(flow, tuple(value.it)) if is_collection and isinstance(value, Static) else value
 
 
 def present(flow: Flow, value: Value) -> Value:
@@ -154,14 +167,19 @@ def _evaluate(flow: Flow, node: ast.expr) -> Value:
         case ast.Name():
             return _variable(flow, node.id)
         case ast.Attribute():
-            return attribute(flow, evaluate(flow, node.value), node.attr)
+            return attribute(flow, evaluate(flow, node.value), flow.frame.mangled(node.attr))
         case ast.Subscript(slice=ast.Slice() as bounds):
             value, *ends = evaluate_all(flow, [node.value, bounds.lower, bounds.upper, bounds.step])
             return sequences.sliced(flow, value, ends)
         case ast.Subscript():
             return sequences.subscript(flow, *evaluate_all(flow, [node.value, node.slice]))
         case ast.Tuple():
-            return places.frozen(Items(tuple(evaluate_all(flow, node.elts))))
+            parts = Items(tuple(evaluate_all(flow, node.elts)))
+            if _depth(parts) > _TUPLE_DEPTH_MAX:
+                flow.refuse(
+                    f"tuples are nested more than {_TUPLE_DEPTH_MAX} deep; use records, or a list with a capacity"
+                )
+            return places.frozen(parts)
         case ast.List():
             return Items(tuple(evaluate_all(flow, node.elts)), "list")
         case ast.ListComp():
@@ -188,6 +206,10 @@ def _evaluate(flow: Flow, node: ast.expr) -> Value:
     flow.refuse(_UNSUPPORTED.get(type(node), "this expression is not supported in a handler"))
 
 
+def _depth(value: Value) -> int:
+    return 1 + max(map(_depth, value.parts), default=0) if isinstance(value, Items) else 0
+
+
 def _variable(flow: Flow, name: str) -> Value:
     if frame := flow.frame.owner(name):
         value = flow.usable(flow.variables.get((frame.serial, name), UNBOUND), f"`{name}`")
@@ -198,6 +220,15 @@ def _variable(flow: Flow, name: str) -> Value:
         return lift(flow, flow.frame.outer_value(name))
     except LookupError:
         flow.refuse(f"name `{name}` is not defined")
+
+
+def _is_setting(it: object, name: str) -> bool:
+    """Whether it is a plain attribute of a constant, such as a frozen dataclass."""
+    return (
+        name in getattr(it, "__dict__", ())
+        or name in getattr(it, "_fields", ())
+        or name in getattr(it, "__slots__", ())
+    )
 
 
 def attribute(flow: Flow, value: Value, name: str) -> Value:
@@ -212,14 +243,16 @@ def attribute(flow: Flow, value: Value, name: str) -> Value:
             owner = value.ty.cls
         case Static(it=ModuleType() | type()) if hasattr(value.it, name):
             return lift(flow, getattr(value.it, name))
+        case Static() if value != CTX and _is_setting(value.it, name):
+            return lift(flow, getattr(value.it, name))
         case _:
             advice = f"; write `ctx.{name}()`" if value == CTX else ""
             flow.refuse(f"{kind_name(value)} has no attribute `{name}` that a handler can read{advice}")
-    found = inspect.getattr_static(owner, name, None)
+    found = inspect.getattr_static(owner, name, UNBOUND)
     if isinstance(found, property) and isinstance(found.fget, FunctionType):
         return calls.inline(flow, found.fget, [value])
-    if found is None or hasattr(found, "__get__"):
-        advice = "declare it in the class, with its type" if found is None else "call it"
+    if found is UNBOUND or hasattr(found, "__get__"):
+        advice = "declare it in the class, with its type" if found is UNBOUND else "call it"
         flow.refuse(f"`{name}` is not a field of {owner.__name__}; {advice}")
     return lift(flow, found)
 
@@ -233,12 +266,16 @@ def binary(flow: Flow, name: str, a: Value, b: Value) -> Value:
             return Text(places.joined_text(flow, TextType(min(a.capacity + b.capacity, CAPACITY_MAX)), a, b))
         case "Add", Items(), Items() if kind_name(a) == kind_name(b):
             return Items(a.parts + b.parts, "tuple" if a.kind == "tuple" else "list")
+        case "Add", _, _ if kind_name(a) == kind_name(b) == "list":
+            return sequences.concatenated(flow, a, b)
         case ("Mult", Items() as items, Int(known=int(times))) | ("Mult", Int(known=int(times)), Items() as items) if (
             times <= CAPACITY_MAX
         ):
-            # The same inner list would stand several times.
+            # The same inner list or record would stand several times.
+            for ref in refs(items):
+                ref.root.made = None
             return Items(tuple(map(places.frozen, items.parts)) * times, "tuple" if items.kind == "tuple" else "list")
-    advice = "; use `extend`, or a constant length" if "list" in (kind_name(a), kind_name(b)) else ""
+    advice = "; a list is repeated a constant number of times" if "list" in (kind_name(a), kind_name(b)) else ""
     flow.refuse(f"`{numbers.SYMBOLS[name]}` is not supported for {kind_name(a)} and {kind_name(b)}{advice}")
 
 
@@ -273,11 +310,18 @@ def _chain(flow: Flow, left: Value, links: list[tuple[ast.cmpop, ast.expr]]) -> 
 
 def _masked(flow: Flow, node: ast.BinOp) -> Value | None:
     """`(h * 31 + x) & MASK` needs only the lower 64 bits of what is masked, so that does not overflow."""
-    if not isinstance(node.op, ast.BitAnd | ast.Mod) or not isinstance(node.left, ast.BinOp):
-        return None
-    if not all(
-        isinstance(it, ast.Constant | ast.Name | ast.BinOp | ast.operator | ast.Load) for it in ast.walk(node.right)
+    if (
+        isinstance(node.op, ast.BitAnd)
+        and isinstance(node.left, ast.Constant | ast.Name)
+        and isinstance(node.right, ast.BinOp)
     ):
+        node = ast.BinOp(node.right, node.op, node.left)
+    if not isinstance(node.op, ast.BitAnd | ast.Mod) or not isinstance(node.left, ast.BinOp | ast.UnaryOp):
+        return None
+    simple = ast.Constant | ast.Name | ast.Attribute | ast.BinOp | ast.operator | ast.Load
+    if not all(isinstance(it, simple) for it in ast.walk(node.right)):
+        return None
+    if any(isinstance(it, ast.NamedExpr) for it in ast.walk(node.left)):
         return None
     found: list[Value] = []
     flow.try_out(lambda: found.append(evaluate(flow, node.right)))
@@ -290,17 +334,24 @@ def _masked(flow: Flow, node: ast.BinOp) -> Value | None:
     flow.try_out(lambda: found.append(_lower_bits(flow, node.left)))
     if not found or not isinstance(found[0], Int):
         return None
-    masked = integers.binary(flow, "BitAnd", numbers.as_int(flow, _lower_bits(flow, node.left)), integer(mask))
-    return replace(masked, is_wide=masked.hi > U64.hi >> 1)
+    bits = numbers.as_int(flow, _lower_bits(flow, node.left))
+    # It may be a property, with effects.
+    evaluate(flow, node.right)
+    return integers.binary(flow, "BitAnd", bits, integer(mask))
 
 
 def _lower_bits(flow: Flow, node: ast.expr) -> Value:
     """None, as a value, if it is not all integers."""
+    if isinstance(node, ast.UnaryOp) and isinstance(node.op, ast.Invert):
+        return _lower_bits(flow, ast.BinOp(ast.copy_location(ast.Constant(-1), node), ast.Sub(), node.operand))
     if not isinstance(node, ast.BinOp):
         return evaluate(flow, node)
     name = type(node.op).__name__
-    is_shift = name == "LShift" and isinstance(node.right, ast.Constant) and node.right.value in range(64)
+    by = evaluate(flow, node.right) if name == "LShift" and isinstance(node.right, ast.Constant | ast.Name) else NONE
+    is_shift = isinstance(by, Int) and 0 <= by.lo and by.hi < 64
     if name not in ("Add", "Sub", "Mult", "BitAnd", "BitOr", "BitXor") and not is_shift:
         return evaluate(flow, node)
     a, b = _lower_bits(flow, node.left), _lower_bits(flow, node.right)
+    if not isinstance(a, Bool) or not isinstance(b, Bool):
+        a, b = (numbers.number(flow, it) if numbers.is_number(it) else it for it in (a, b))
     return integers.wrapped(flow, name, a, b) if isinstance(a, Int) and isinstance(b, Int) else NONE

@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import NoReturn, TypeAlias
 
+from .._errors import CompileError
 from .._layouts import BOOL, U8, Layout
 from .._sources import Source
 from . import joins
@@ -20,6 +21,7 @@ Key: TypeAlias = tuple[int, str]
 Variables: TypeAlias = dict[Key, Value]
 
 _RESULT: Key = (-1, "")
+_PASSES_MAX = 64
 
 
 @dataclass(eq=False)
@@ -63,6 +65,11 @@ class Flow:
         self.trips: list[int] = []
         self.serials = itertools.count()
         self._edges: list[_Edge] = []
+        # Counts the changes, sends and draws that were compiled.
+        self.effects = 0
+        self._type_keys: dict[Layout, Key] = {}
+        self._loops = 0
+        self._refusals: list[CompileError] = []
 
     @property
     def frame(self) -> Frame:
@@ -77,7 +84,12 @@ class Flow:
         return [Position(frame.source, frame.node, frame.function.__name__) for frame in shown]
 
     def refuse(self, cause: str) -> NoReturn:
-        raise refusal(cause, self.positions())
+        error = refusal(cause, self.positions())
+        if not self._loops:
+            raise error
+        # It holds only if the last pass over the loop repeats it. A variable may be None or unassigned in the first.
+        self._refusals.append(error)
+        raise Unreached
 
     @contextmanager
     def at(self, node: Node) -> Iterator[None]:
@@ -98,6 +110,9 @@ class Flow:
 
     def forget(self, serial: int) -> None:
         self.variables = {key: value for key, value in self.variables.items() if key[0] != serial}
+
+    def type_key(self, ty: Layout) -> Key:
+        return self._type_keys.setdefault(ty, (-2, str(len(self._type_keys))))
 
     def hold(self, value: Value) -> Key:
         """Keeps a value among the variables, where it follows what happens to its memory, until `take`."""
@@ -217,9 +232,23 @@ class Flow:
 
     def loop(self, head: Callable[[], Bool], body: Callable[[], object]) -> None:
         """Compiles both again until the variables at the end of the body fit those at the head."""
+        self._loops += 1
+        try:
+            self._loop(head, body)
+        finally:
+            self._loops -= 1
+            if self._refusals and not self._loops:
+                raise self._refusals[0] from None
+
+    def _loop(self, head: Callable[[], Bool], body: Callable[[], object]) -> None:
         entry, edges, templates = self.variables, list(self._edges), Variables()
-        while True:
-            self._edges = list(edges)
+        refusals = list(self._refusals)
+        for passes in itertools.count():
+            if passes == _PASSES_MAX:
+                cause = "a string or tuple grows with each iteration; collect it in a field or list with a capacity"
+                self._refusals = [refusal(cause, self.positions())]
+                raise self._refusals[0]
+            self._edges, self._refusals = list(edges), list(refusals)
             start = entry | {key: joins.instantiate(it) for key, it in templates.items()}
             self.variables, before, head_block, body_block = dict(start), Block(), Block(), Block()
             with self._into(before):
@@ -239,6 +268,7 @@ class Flow:
                 end = {key: it for key, it in self.variables.items() if key[0] < serial}
             if end is None or not self._widen(templates, entry, start, end):
                 break
+        assert condition is not None
         with self._into(body_block):
             # All are read before any is written.
             copies = self._copies(templates, start, end) if end is not None else []

@@ -62,6 +62,12 @@ class Frame:
         """The frame in which this is a local variable."""
         return self if name in self.names else self.parent and self.parent.owner(name)
 
+    def mangled(self, name: str) -> str:
+        """A private name, as the class around the function has it."""
+        scopes = self.function.__qualname__.split(".")[:-1]
+        is_private = name.startswith("__") and not name.endswith("__") and scopes and scopes[-1] != "<locals>"
+        return f"_{scopes[-1].lstrip('_')}{name}" if is_private else name
+
     def outer_value(self, name: str) -> object:
         """Raises LookupError."""
         function = self.function

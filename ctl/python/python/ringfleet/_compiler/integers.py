@@ -232,6 +232,10 @@ def absolute(flow: Flow, a: Int) -> Int:
 
 def wrapped(flow: Flow, name: str, a: Int, b: Int) -> Int:
     """The lower 64 bits of a sum, difference, product or shift that will be masked."""
+    is_wide = a.is_wide or b.is_wide or name == "LShift"
+    if a.known is not None and b.known is not None:
+        folded = _FOLDS[name](a.known, b.known) & U64.hi
+        return Int(None, folded, folded, is_wide)
     op = {"Add": "Add", "Sub": "Sub", "Mult": "Mul", "LShift": "Shl"}.get(name)
     operands = operand(flow, a, U64), operand(flow, b, U32 if name == "LShift" else U64)
-    return Int(flow.op(arith(op, is_checked=False) if op else name[3:], U64, *operands), 0, U64.hi, is_wide=True)
+    return Int(flow.op(arith(op, is_checked=False) if op else name[3:], U64, *operands), 0, U64.hi, is_wide)

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from .._layouts import BOOL, F64, ListType, TextType
+from .._layouts import BOOL, F64, I128, ListType, TextType
 from . import aliases, integers, numbers, places
 from .ir import Local, Operand, zeroes
 from .values import (
@@ -82,6 +82,8 @@ def join(a: Value, b: Value, moves: set[Root], *, widens: bool = False) -> Value
             inner = _opened(b if a == absent else a, moves) if absent in (a, b) else join(a, b, moves, widens=widens)
             return inner if isinstance(inner, Unusable) else Maybe(_FLAG, inner, is_unbound)
     joined = _join_present(a, b, moves, widens)
+    if not joined and kind_name(a) == kind_name(b):
+        return Unusable(f"is a {kind_name(a)} of another length or type on each path; give it one type")
     return joined or Unusable(f"is {kind_name(a)} on one path and {kind_name(b)} on another; give it one type")
 
 
@@ -150,6 +152,8 @@ def _join_present(a: Value, b: Value, moves: set[Root], widens: bool) -> Value |
     if not ints or not all(_int_part(it) or isinstance(it, Float) for it in (a, b)):
         return None
     joined = _join_ints(ints[0], ints[-1], widens)
+    if joined.op is not None and not I128.holds(joined.lo, joined.hi):
+        return Unusable("may be an integer of more than 64 bits; write it as a float")
     return (
         Mixed(_FLAG, joined, Float(_OpenLocal(F64))) if any(isinstance(it, Float | Mixed) for it in (a, b)) else joined
     )
@@ -173,7 +177,7 @@ def instantiate(template: Value) -> Value:
     match template:
         case Int(op=_OpenLocal() as op) | Scalar(op=_OpenLocal() as op):
             return replace(template, op=Local(op.ty))
-        case Mixed():
+        case Mixed() if template.is_float == _FLAG:
             return Mixed(Bool(Local(BOOL)), _int(instantiate(template.as_int)), Float(Local(F64)))
         case Maybe():
             return Maybe(Bool(Local(BOOL)), instantiate(template.value), template.is_unbound)

@@ -35,18 +35,25 @@ def _resized(flow: Flow, value: Value) -> Ref:
     return ref
 
 
+def _grown(flow: Flow, value: Value) -> Ref:
+    ref = _resized(flow, value)
+    if isinstance(ref.ty, ListType) and ref.ty.is_inferred:
+        flow.refuse("this list has no room to grow; give it a capacity, as in `items: rf.Bounded[list[int], 8] = ...`")
+    return ref
+
+
 def _will_move(flow: Flow, ref: Ref, first: Int, *, is_taken: bool = False) -> None:
     """The elements from `first` on are about to move or go."""
     aliases.will_replace(flow, ref.root, (*ref.steps, Int(None, first.lo, U64.hi)), is_taken=is_taken)
 
 
 def _append(flow: Flow, items: Value, item: Value, /) -> Value:
-    sequences.append(flow, _resized(flow, items), item)
+    sequences.append(flow, _grown(flow, items), item)
     return NONE
 
 
 def _insert(flow: Flow, items: Value, index: Value, item: Value, /) -> Value:
-    ref = _resized(flow, items)
+    ref = _grown(flow, items)
     assert isinstance(ref.ty, ListType)
     stored = places.to_store(flow, item, ref, ref.ty.element)
     at = integers.clamped(flow, sequences.from_start(flow, ref, index), ZERO, sequences.length(flow, ref))

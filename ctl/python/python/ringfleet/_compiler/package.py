@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import dataclasses
 import json
 import sys
 from collections.abc import Iterator
@@ -11,7 +12,8 @@ from types import FunctionType
 from typing import Any
 
 from .. import _native, _sources
-from .._actors import Model, Topic, actor_declaration, kind_of, tag
+from .._actors import Model, SharedTable, Topic, actor_declaration, kind_of, tag
+from .._checks import default_of, repeats_a_record
 from .._errors import CompileError
 from .._handlers import Handler, HandlerError, handlers
 from .._layouts import EnumType, FieldError, IntType, RecordType, declaration, encode, record_type, size, within
@@ -36,9 +38,11 @@ def build(cls: type) -> bytes:
         with _deep_recursion():
             return _build(cls)
     except HandlerError as error:
-        raise refusal(error.cause, _function_position(error.function)) from None
+        raise refusal(error.cause, _function_position(error.function) or _class_position(cls)) from None
     except FieldError as error:
         raise refusal(error.cause, _class_position(error.owner or cls, error.name)) from None
+    except RecursionError:
+        raise refusal("an expression or constant is nested too deeply; split it", _class_position(cls)) from None
     except CompileError as error:
         # The compiler's own frames would bury the user's.
         raise error.with_traceback(None) from None
@@ -114,8 +118,13 @@ def _build(cls: type) -> bytes:
         for handler, code in compiled
     ]
     tables = [_table(program, it) for it in _distinct(program)]
-    for used in [*findings.classes, *program.classes]:
+    rows = [it.row for it in program.named if isinstance(it, SharedTable) and declaration(it.row)]
+    for used in [*findings.classes, *program.classes, *rows]:
         _check_class(used, findings)
+    kinds: dict[int, str] = {}
+    for it in program.classes:
+        if kinds.setdefault(kind_of(it), it.__name__) != it.__name__:
+            raise FieldError(f"the names `{kinds[kind_of(it)]}` and `{it.__name__}` have the same hash; rename one", it)
     described = {
         "format": library()["program"]["format"],
         "name": declared.name,
@@ -141,7 +150,7 @@ def _build(cls: type) -> bytes:
     except ValueError as error:
         cause, site = error.args
         raise refusal(
-            f"the class is beyond a limit, with all calls inlined: {cause}",
+            f"with all calls inlined, {cause}",
             _site_position(program, findings, site) or _class_position(cls),
         ) from None
 
@@ -156,10 +165,15 @@ def _site_position(program: Program, findings: Findings, site: int) -> list[Posi
 
 def _check_class(cls: type, findings: Findings) -> None:
     for ty in within(record_type(cls)):
-        if isinstance(ty, RecordType | EnumType) and (special := calls.special_method(ty.cls)):
+        if not isinstance(ty, RecordType | EnumType):
+            continue
+        if special := calls.special_method(ty.cls):
             raise HandlerError(
                 f"compiled code does not call `{special.__name__}`; make it a method with a plain name", special
             )
+        for it in dataclasses.fields(ty.cls) if isinstance(ty, RecordType) else ():
+            if repeats_a_record(default_of(it), default_of(it)):
+                raise FieldError("its default has one record in two places; make a new one for each", ty.cls, it.name)
         if isinstance(ty, RecordType) and (found := _class_node(ty.cls)) and ty.cls.__module__ != "ringfleet._actors":
             findings.lines.setdefault(found[0], set()).add((_sources.first_line(found[1]), found[1].end_lineno or 0))
 

@@ -23,6 +23,7 @@ from .._layouts import (
     RecordType,
     TextType,
     describe,
+    within,
 )
 from . import aliases, comparisons, expressions, integers, numbers, sequences
 from .ir import Block, Const, Id, Local, Operand, const, whole, zeroes
@@ -117,10 +118,16 @@ def checked_index(flow: Flow, ref: Ref, index: Int) -> Int:
 def write(flow: Flow, ref: Ref, step: str | Int, value: Value) -> None:
     ty = _part_type(ref, step)
     aliases.will_change(flow, ref)
+    is_larger = isinstance(value, Text) and isinstance(ty, TextType) and value.capacity > ty.capacity
+    is_larger |= isinstance(value, Int) and ty == I64 and value.lo >= 0 and value.hi > I64.hi
+    if is_larger and isinstance(ref.ty, ListType) and ref.ty.is_inferred:
+        flow.refuse(f"this may not fit {describe(ty)}; annotate the list, as in `items: rf.Fixed[list[TYPE], 8] = ...`")
     if isinstance(value, Ref) and value.root.made and not value.steps and value.ty == ty:
         # Nothing else can read the new record, so it is built where it goes.
         block, stored = value.root.made
         block.items.clear()
+        if any(isinstance(it, RecordType) for it in list(within(ty))[1:]):
+            aliases.will_store(flow, value, ref.root.kind)
     else:
         stored = {"Use": to_store(flow, value, ref, ty)}
     if isinstance(ty, ListType | RecordType):
@@ -128,7 +135,22 @@ def write(flow: Flow, ref: Ref, step: str | Int, value: Value) -> None:
     flow.emit({"Set": {"to": place(flow, ref, step), "value": stored}})
 
 
+def to_field(flow: Flow, value: Value, ty: Layout, into: RootKind) -> Operand:
+    """The value as a record's field holds it."""
+    value = expressions.present(flow, value)
+    if not isinstance(ty, ListType) or kind_name(value) != "list":
+        return converted(flow, value, ty, into)
+    if isinstance(value, Items):
+        return _list_of(flow, value.parts, ty, into)
+    assert isinstance(value, Ref)
+    aliases.will_copy_list(flow, value, into)
+    aliases.check_read(flow, value)
+    return copy_of(flow, value) if value.ty == ty else _converted_list(flow, value, ty)
+
+
 def to_store(flow: Flow, value: Value, into: Ref, ty: Layout) -> Operand:
+    if isinstance(into.ty, RecordType):
+        return to_field(flow, value, ty, into.root.kind)
     return converted(flow, value, ty, into.root.kind, is_plain=isinstance(into.ty, ListType) and into.ty.is_plain)
 
 
@@ -151,12 +173,12 @@ def converted(flow: Flow, value: Value, ty: Layout, into: RootKind = "local", *,
             return operand_of(flow, value)
         case Items(), ListType():
             if value.kind == "frozen":
-                aliases.share_forever(flow, ty)
+                aliases.share(flow, ty, into)
             return _list_of(flow, value.parts, ty, into)
         case Ref(ty=ListType()), ListType():
             aliases.will_store(flow, value, into)
             if value.root.kind in ("state", "constant"):
-                aliases.share_forever(flow, ty)
+                aliases.share(flow, ty, into)
             return _converted_list(flow, value, ty)
     advice = {
         IntType: "; write `int(...)`, `round(...)` or `//`",

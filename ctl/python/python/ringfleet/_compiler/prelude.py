@@ -175,6 +175,8 @@ def extreme(items: Any, key: Any, is_max: bool, has_default: bool, default: Any)
     best = best_rank = None
     for item in items:
         rank = item if key is None else key(item)
+        if rank is None:
+            raise TypeError
         if best_rank is None or (rank > best_rank if is_max else rank < best_rank):
             best, best_rank = item, rank
     if best is not None:
@@ -227,6 +229,10 @@ def swap(items: Any, a: int, b: int) -> None:
     """Exchanges two elements."""
 
 
+def call_without_effects(key: Any, item: Any) -> None:
+    """A sort calls its key more often than CPython does."""
+
+
 def reverse(items: Any, /) -> None:
     for at in range(len(items) // 2):
         swap(items, at, len(items) - 1 - at)
@@ -235,6 +241,8 @@ def reverse(items: Any, /) -> None:
 def sort(items: Any, /, *, key: Any = None, reverse: bool = False) -> None:
     """By insertion, which is stable."""
     for end in range(len(items)):
+        if key is not None:
+            call_without_effects(key, items[end])
         for back in range(end):
             at = end - back
             left, right = (items[at - 1], items[at]) if key is None else (key(items[at - 1]), key(items[at]))

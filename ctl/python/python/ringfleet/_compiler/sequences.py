@@ -229,9 +229,7 @@ def count(flow: Flow, end: Callable[[], Int], most: int, body: Callable[[Int], o
 
 
 def iterate(flow: Flow, value: Value, body: Callable[[Value], object]) -> None:
-    value = expressions.present(flow, value)
-    if isinstance(value, Static) and isinstance(value.it, dict):
-        value = expressions.lift(flow, tuple(value.it))
+    value = expressions.elements(flow, expressions.present(flow, value))
     if isinstance(value, Lazy) and value.kind == "generator":
         return _generate(flow, value, body)
     size, key = length(flow, value), flow.hold(value)
@@ -304,14 +302,14 @@ def _generate(flow: Flow, lazy: Lazy, body: Callable[[Value], object]) -> None:
         clauses(inner, 0)
 
 
-def collect(flow: Flow, produce: Callable[[Callable[[Value], object]], object]) -> Value:
+def collect(flow: Flow, produce: Callable[[Callable[[Value], object]], object], least: int = 1) -> Value:
     """A new list of what `produce` passes on. A first run finds its type and its capacity."""
     found: list[Value] = []
-    depth, capacity = len(flow.trips), 1
+    depth, capacity = len(flow.trips), least
 
     def note(item: Value) -> None:
         nonlocal capacity
-        found.append(item)
+        found.append(expressions.present(flow, item))
         capacity = max(capacity, math.prod(flow.trips[depth:]))
 
     flow.try_out(lambda: produce(note))
@@ -325,7 +323,7 @@ def collect(flow: Flow, produce: Callable[[Callable[[Value], object]], object]) 
         )
     if capacity > CAPACITY_MAX:
         flow.refuse("this list has no known bound; loop over a list, or over a range with a constant end")
-    ty = ListType(element_type, capacity, is_fixed=False, is_plain=True)
+    ty = ListType(element_type, capacity, is_fixed=False, is_plain=True, is_inferred=True)
     result = places.new_list(flow, Items((), "list"), ty)
     produce(lambda item: append(flow, result, item))
     return result
@@ -336,6 +334,14 @@ def append(flow: Flow, ref: Ref, item: Value) -> None:
     stored = places.to_store(flow, item, ref, ref.ty.element)
     end = _stored_length(flow, places.place(flow, ref), ref.ty.capacity)
     places.edit(flow, ref, "Insert", integers.operand(flow, end, USIZE), stored)
+
+
+def concatenated(flow: Flow, a: Value, b: Value) -> Value:
+    def both(add: Callable[[Value], object]) -> None:
+        iterate(flow, a, add)
+        iterate(flow, b, add)
+
+    return collect(flow, both, max(length(flow, a).hi + length(flow, b).hi, 1))
 
 
 def listed(flow: Flow, value: Value) -> Value:

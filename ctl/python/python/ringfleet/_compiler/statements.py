@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NoReturn
 from .._layouts import U16, FieldError, ListType, RecordType, layout_of
 from . import calls, expressions, integers, methods, patterns, places, prelude, sequences
 from .ir import Fault, Unreached, const
-from .values import DEAD, NONE, Int, Items, Ref, Value, integer, kind_name, refs
+from .values import DEAD, NONE, Int, Items, Ref, Static, Value, integer, kind_name, refs
 
 if TYPE_CHECKING:
     from .flow import Flow, Label
@@ -53,6 +53,9 @@ def _statement(flow: Flow, stmt: ast.stmt) -> None:
             pass
         case ast.Expr():
             expressions.evaluate(flow, stmt.value)
+        case ast.Assign(targets=[ast.Tuple() as names], value=ast.Tuple() as parts):
+            # No tuple remains, so the lists among its parts may be changed.
+            assign(flow, names, Items(tuple(expressions.evaluate_all(flow, parts.elts))))
         case ast.Assign():
             value = expressions.evaluate(flow, stmt.value)
             key = flow.hold(named(flow, value) if len(stmt.targets) > 1 else value)
@@ -133,7 +136,7 @@ def named(flow: Flow, value: Value) -> Value:
     if isinstance(value, Items) and value.kind == "list":
         element = places.element_type(value.parts)
         value = (
-            places.new_list(flow, value, ListType(element, len(value.parts), True, True))
+            places.new_list(flow, value, ListType(element, len(value.parts), True, True, True))
             if element
             else places.frozen(value)
         )
@@ -145,10 +148,19 @@ def named(flow: Flow, value: Value) -> Value:
     return value
 
 
+def _is_new_list(flow: Flow, node: ast.expr) -> bool:
+    match node:
+        case ast.Call(func=ast.Name() as name):
+            return expressions.evaluate(flow, name) in (Static(list), Static(sorted))
+        case ast.Subscript():
+            return isinstance(node.slice, ast.Slice)
+    return isinstance(node, ast.List | ast.ListComp | ast.BinOp)
+
+
 def _annotated(flow: Flow, annotation: ast.expr, node: ast.expr) -> Value:
     """An annotation gives a new list its capacity. CPython ignores it, so it does nothing else."""
     value = expressions.evaluate(flow, node)
-    if not isinstance(node, ast.List | ast.ListComp | ast.BinOp) or kind_name(value) != "list":
+    if kind_name(value) != "list" or not _is_new_list(flow, node):
         return value
     names = {}
     for name in (it.id for it in ast.walk(annotation) if isinstance(it, ast.Name)):
@@ -167,7 +179,8 @@ def assign(flow: Flow, target: ast.expr, value: Value) -> None:
     with flow.at(target):
         if isinstance(target, ast.Name):
             frame = flow.frame.owner(target.id)
-            assert frame
+            if frame is None:
+                flow.refuse("a lambda cannot assign; define a function with `def`")
             held = named(flow, value)
             flow.variables[frame.serial, target.id] = held
         elif isinstance(target, ast.Tuple | ast.List):
@@ -177,7 +190,7 @@ def assign(flow: Flow, target: ast.expr, value: Value) -> None:
         else:
             key = flow.hold(value)
             owner, step = _slot(flow, target)
-            places.write(flow, owner, step, flow.take(key))
+            places.write(flow, owner, _step(flow, owner, step), flow.take(key))
 
 
 def _unpacked(flow: Flow, value: Value, count: int) -> list[Value]:
@@ -188,20 +201,23 @@ def _unpacked(flow: Flow, value: Value, count: int) -> list[Value]:
     return [sequences.element(flow, value, integer(at)) for at in range(count)]
 
 
-def _slot(flow: Flow, target: ast.expr) -> tuple[Ref, str | Int]:
+def _slot(flow: Flow, target: ast.expr) -> tuple[Ref, str | Value]:
     """The object that an assignment changes, and its field or index."""
     if isinstance(target, ast.Attribute):
         owner = expressions.present(flow, expressions.evaluate(flow, target.value))
         if not isinstance(owner, Ref) or not isinstance(owner.ty, RecordType):
             flow.refuse(f"an attribute of {kind_name(owner)} cannot be set; keep the value in a field of the actor")
-        if target.attr not in owner.ty.fields:
+        if (name := flow.frame.mangled(target.attr)) not in owner.ty.fields:
             flow.refuse(f"`{target.attr}` is not a field of {kind_name(owner)}; declare it in the class, with its type")
-        return owner, target.attr
+        return owner, name
     if not isinstance(target, ast.Subscript) or isinstance(target.slice, ast.Slice):
         flow.refuse("only a name, a field or one element can be assigned; write a loop")
     items, index = expressions.evaluate_all(flow, [target.value, target.slice])
-    owner = methods.changeable(flow, items)
-    return owner, sequences.from_start(flow, owner, index)
+    return methods.changeable(flow, items), index
+
+
+def _step(flow: Flow, owner: Ref, step: str | Value) -> str | Int:
+    return step if isinstance(step, str) else sequences.from_start(flow, owner, step)
 
 
 def _update(flow: Flow, stmt: ast.AugAssign) -> None:
@@ -210,7 +226,7 @@ def _update(flow: Flow, stmt: ast.AugAssign) -> None:
         old = expressions.evaluate(flow, ast.copy_location(ast.Name(target.id, ast.Load()), target))
     else:
         owner, step = _slot(flow, target)
-        old, slot = places.read(flow, owner, step), (flow.hold(owner), step)
+        old, slot = places.read(flow, owner, _step(flow, owner, step)), (flow.hold(owner), step)
     key = flow.hold(old)
     right = expressions.evaluate(flow, stmt.value)
     old = flow.take(key)
@@ -222,6 +238,7 @@ def _update(flow: Flow, stmt: ast.AugAssign) -> None:
         flow.refuse("a list supports only `+=`; write a loop")
     new = expressions.binary(flow, type(stmt.op).__name__, old, right)
     if slot and isinstance(changed, Ref):
-        places.write(flow, changed, slot[1], new)
+        # The right side may have changed the length from which a negative index counts.
+        places.write(flow, changed, _step(flow, changed, slot[1]), new)
     else:
         assign(flow, target, new)
