@@ -57,6 +57,9 @@ class Watched(ast.NodeTransformer):
     def visit_AugAssign(self, node):
         read = ast.parse(ast.unparse(node.target), mode="eval").body
         self.generic_visit(node)
+        # A call in the target must not run twice. Its field raises by itself.
+        if any(isinstance(it, ast.Call) for it in ast.walk(read)):
+            return node
         return [node, ast.copy_location(ast.Expr(ast.Call(ast.Name("watch", ast.Load()), [read], [])), node)]
 
 

@@ -142,9 +142,8 @@ def _join_present(a: Value, b: Value, moves: set[Root], widens: bool) -> Value |
             return replace(a, op=_OpenLocal(a.op.ty))
         case Ref(), Ref():
             return _join_refs(a, b, moves, widens)
-        case (Items() | Lazy(kind="range"), Items() | Lazy(kind="range")) if (a.kind, len(a.parts)) == (
-            b.kind,
-            len(b.parts),
+        case (Items() | Lazy(code=None), Items() | Lazy(code=None)) if a.kind == b.kind and len(a.parts) == len(
+            b.parts
         ):
             parts = tuple(join(x, y, moves, widens=widens) for x, y in zip(a.parts, b.parts, strict=True))
             return next((part for part in parts if isinstance(part, Unusable)), replace(a, parts=parts))

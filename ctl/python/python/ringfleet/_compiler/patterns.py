@@ -20,7 +20,7 @@ def match(flow: Flow, stmt: ast.Match, end: Label) -> Value:
 
         def attempt(failed: Label, case: ast.match_case = case) -> Value:
             # Names are bound only when the whole pattern has matched.
-            for name, value in _bindings(flow, case.pattern, flow.variables[key], failed):
+            for name, value in _bindings(flow, case.pattern, flow.usable(flow.variables[key]), failed):
                 statements.assign(flow, ast.copy_location(ast.Name(name, ast.Store()), case.pattern), value)
             if case.guard:
                 _require(flow, expressions.condition(flow, case.guard), failed)

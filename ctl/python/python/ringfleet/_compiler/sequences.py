@@ -237,16 +237,16 @@ def iterate(flow: Flow, value: Value, body: Callable[[Value], object]) -> None:
         flow.trips.append(size.known)
         try:
             for at in range(size.known):
-                body(element(flow, flow.variables[key], integer(at)))
+                body(element(flow, flow.usable(flow.variables[key]), integer(at)))
         finally:
             flow.trips.pop()
     else:
         # A list may grow or shrink meanwhile.
         count(
             flow,
-            lambda: length(flow, flow.variables[key]),
+            lambda: length(flow, flow.usable(flow.variables[key])),
             size.hi,
-            lambda at: body(element(flow, flow.variables[key], at)),
+            lambda at: body(element(flow, flow.usable(flow.variables[key]), at)),
         )
     flow.take(key)
 

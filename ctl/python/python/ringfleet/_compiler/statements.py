@@ -60,7 +60,7 @@ def _statement(flow: Flow, stmt: ast.stmt) -> None:
             value = expressions.evaluate(flow, stmt.value)
             key = flow.hold(named(flow, value) if len(stmt.targets) > 1 else value)
             for target in stmt.targets:
-                assign(flow, target, flow.variables[key])
+                assign(flow, target, flow.usable(flow.variables[key]))
             flow.take(key)
         case ast.AnnAssign(value=ast.expr() as node):
             assign(flow, stmt.target, _annotated(flow, stmt.annotation, node))
