@@ -499,8 +499,10 @@ impl Agent {
                         seat.failed = true;
                     }
                     Self::note_stalled(&self.shared, &seat.places, members.1, status);
-                    if let Status::ActorFailed { actor, fault } = status {
-                        self.faults.note(actor, fault);
+                    match status {
+                        Status::ActorFailed { actor, fault } => self.faults.note(actor, fault),
+                        Status::ActorFailedAt { actor, failure } => self.faults.note_site(actor, failure),
+                        _ => {}
                     }
                     migration::collect_image(&mut self.proto, pump, status);
                     self.proto.handle_status(now, device, status);
@@ -712,6 +714,7 @@ impl Agent {
             snapshot.shards_failed = shards_failed;
             snapshot.shards_detoured = shards_detoured;
             snapshot.overload.update(&self.env, self.proto.take_flow_report(), self.view.as_deref());
+            snapshot.overload.explain(|actor| faults.latest(actor));
             snapshot.telemetry.collect_sets(&mut self.proto, self.view.as_deref());
             for (at, seat) in self.seats.iter().enumerate() {
                 snapshot.telemetry.collect_device(&mut self.proto, at, &seat.places, seat.pump.as_ref());

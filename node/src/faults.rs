@@ -2,9 +2,9 @@
 //!
 //! A device that reports faster than the agent takes it merges (its counter `failures` is exact), so this may be behind that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use ringfleet_abi::ActorId;
+use ringfleet_abi::{ActorId, Failure};
 use ringfleet_actor::Fault;
 
 /// Faults that are told apart. User codes are whatever actors choose; beyond the bound they count as `other` (C9).
@@ -14,6 +14,8 @@ pub const FAULTS_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub struct Faults {
     fresh: BTreeMap<u32, u64>,
+    /// The latest failures, oldest first.
+    recent: VecDeque<(ActorId, Failure)>,
 }
 
 impl Faults {
@@ -24,6 +26,19 @@ impl Faults {
             tracing::debug!(%actor, fault = %name, "an actor has failed");
         }
         count(&mut self.fresh, fault, 1);
+    }
+
+    /// Where an actor failed.
+    pub(crate) fn note_site(&mut self, actor: ActorId, failure: Failure) {
+        if self.recent.len() == RECENT_MAX {
+            self.recent.pop_front();
+        }
+        self.recent.push_back((actor, failure));
+    }
+
+    /// The actor's latest failure, if it is among the latest of the node.
+    pub(crate) fn latest(&self, actor: ActorId) -> Option<Failure> {
+        self.recent.iter().rfind(|(failed, _)| *failed == actor).map(|&(_, failure)| failure)
     }
 
     /// Adds what was noted since the last time to the totals.
@@ -39,6 +54,8 @@ fn count(totals: &mut BTreeMap<u32, u64>, fault: u32, failures: u64) {
     *totals.entry(if known { fault } else { OTHER }).or_default() += failures;
 }
 
+/// Failures that are kept to explain dead letters.
+const RECENT_MAX: usize = 1024;
 /// Not a fault's code: those that are not told apart.
 const OTHER: u32 = u32::MAX;
 

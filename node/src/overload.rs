@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use ringfleet_abi::{DeadLetters, DeadReason, SetId};
+use ringfleet_abi::{ActorId, DeadLetters, DeadReason, Failure, SetId};
 use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::NodeView;
 use ringfleet_proto::control::document::TENANT_DEFAULT;
@@ -15,6 +15,8 @@ use crate::shared::Snapshot;
 
 /// Samples kept per set and reason.
 const SAMPLES_MAX: usize = 5;
+/// A device reports a failure and its dead letter separately, so the failure may come with a later update.
+const LOOKS: u8 = 4;
 /// Pairs of set and reason that are told apart. Further ones count for [`NO_SET`].
 const ROWS_MAX: usize = 1024;
 /// Stands for a set that is not known. No set has this name.
@@ -56,6 +58,12 @@ pub struct DeadLetterSample {
     pub time_ms: u64,
     /// The message, if the node is set to keep it.
     pub payload: Option<Vec<u8>>,
+    /// If the actor has failed: the code of its fault and the site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<(u32, u32)>,
+    /// How many more times to look for `failure`.
+    #[serde(skip)]
+    looks: u8,
 }
 
 /// One set's queues.
@@ -189,10 +197,23 @@ impl Overload {
         if (letters.kind, letters.hlc) != (0, 0) && !(self.has_tenants && row.set == NO_SET) {
             let payload = letters.payload.get(..letters.len.into()).filter(|_| self.keep_payloads).map(<[u8]>::to_vec);
             let (key, key_hex) = (letters.key, format!("{:#018x}", letters.key));
-            row.samples.push_front(DeadLetterSample { key, key_hex, kind: letters.kind, time_ms, payload });
+            let has_failed = matches!(letters.reason, DeadReason::HandlerFailed | DeadReason::ActorFailed);
+            let (kind, looks) = (letters.kind, if has_failed { LOOKS } else { 0 });
+            row.samples.push_front(DeadLetterSample { key, key_hex, kind, time_ms, payload, failure: None, looks });
             row.samples.truncate(SAMPLES_MAX);
         }
         row.count
+    }
+
+    /// Gives the new samples of failed actors their failures.
+    pub(crate) fn explain(&mut self, failure_of: impl Fn(ActorId) -> Option<Failure>) {
+        for row in self.dead.values_mut() {
+            for sample in row.samples.iter_mut().filter(|sample| sample.looks > 0) {
+                let failure = self.ids.get(&row.set).and_then(|&set| failure_of(ActorId::new(set, sample.key)));
+                sample.failure = failure.map(|it| (it.fault, it.site));
+                sample.looks = if failure.is_some() { 0 } else { sample.looks - 1 };
+            }
+        }
     }
 
     /// Messages of this set that were shed.
@@ -249,6 +270,24 @@ mod tests {
         assert_eq!(samples_after("counter", NO_SET), 1);
         assert_eq!(samples_after("shop/counter", "shop/counter"), 1);
         assert_eq!(samples_after("counter", NO_SET), 1, "the message may be for the tenant's deleted set");
+    }
+
+    #[test]
+    fn a_sample_keeps_the_failure_of_its_time() {
+        let sample = Envelope { kind: 1, hlc: 1, to_set: 5, ..bytemuck::Zeroable::zeroed() };
+        let mut overload = Overload::new(0, false);
+        for site in [7, 9] {
+            for reason in [DeadReason::HandlerFailed, DeadReason::ShardFull] {
+                overload.record("set", &DeadLetters::of(&sample, reason, 1), 0);
+            }
+            overload.explain(|_| None);
+            overload.explain(|actor| (actor.set == SetId(5)).then_some(Failure { fault: 1, site }));
+        }
+        let failures = |reason| {
+            Vec::from_iter(overload.dead[&("set".to_owned(), reason)].samples.iter().map(|sample| sample.failure))
+        };
+        assert_eq!(failures(DeadReason::HandlerFailed), [Some((1, 9)), Some((1, 7))]);
+        assert_eq!(failures(DeadReason::ShardFull), [None, None]);
     }
 
     #[test]

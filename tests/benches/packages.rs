@@ -1,6 +1,7 @@
 //! Uploaded types on CPU nodes: their speed against linked ones, the time and the gap of a switch, and memory over many switches.
 //!
-//! `cargo bench -p ringfleet-tests --bench packages [-- speed|switch|memory]`
+//! `cargo bench -p ringfleet-tests --bench packages [-- speed|switch|memory]`. `RINGFLEET_UNDER_TEST` names
+//! another binary to measure, such as a release's `ringfleet`.
 
 #![allow(clippy::print_stdout, reason = "it is a report")]
 
@@ -22,7 +23,8 @@ use ringfleet_tests::uploads::put;
 const ACCOUNTS: u32 = 100_000;
 
 async fn start(env: &Env, nodes: u16) -> Result<TestCluster> {
-    let binary = env!("CARGO_BIN_EXE_ringfleet-under-test");
+    let binary = std::env::var("RINGFLEET_UNDER_TEST");
+    let binary = binary.as_deref().unwrap_or(env!("CARGO_BIN_EXE_ringfleet-under-test"));
     TestCluster::start(env, binary, |it| (it.coordinators, it.nodes, it.workers) = (nodes, nodes, 1)).await
 }
 
@@ -40,7 +42,18 @@ async fn node_with(env: &Env, types: &[&'static TypeDescriptor], is_uploaded: bo
     Ok(cluster)
 }
 
-/// Transfers a second.
+/// The CPU time of the node's threads so far, in seconds.
+fn cpu_seconds(cluster: &TestCluster) -> Result<f64> {
+    let pid = cluster.local.process("n1")?.pid.context("a running node")?;
+    let mut nanoseconds = 0;
+    for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+        let stat = std::fs::read_to_string(thread?.path().join("schedstat"))?;
+        nanoseconds += stat.split(' ').next().unwrap_or_default().parse::<u64>()?;
+    }
+    Ok(nanoseconds as f64 / 1e9)
+}
+
+/// Transfers per CPU second of the node.
 async fn bank_rate(env: &Env, is_uploaded: bool) -> Result<f64> {
     const CHAINS: u32 = 4096;
     const ROUNDS: u32 = 2000;
@@ -52,11 +65,11 @@ async fn bank_rate(env: &Env, is_uploaded: bool) -> Result<f64> {
     };
     session.tell_to(root, &bank::Open { accounts: ACCOUNTS.into() }).await?;
     handled(ACCOUNTS.into()).await?;
-    let (began, transfers) = (env.now(), u64::from(CHAINS * ROUNDS));
+    let (began, transfers) = (cpu_seconds(&cluster)?, u64::from(CHAINS * ROUNDS));
     session.tell_to(root, &bank::Start::new(ACCOUNTS, CHAINS, ROUNDS, false)).await?;
     // Each chain has a start and a spawn, and each transfer three messages.
     handled(u64::from(ACCOUNTS + 2 * CHAINS) + 3 * transfers).await?;
-    let seconds = (env.now() - began).as_secs_f64();
+    let seconds = cpu_seconds(&cluster)? - began;
     session.tell_to(root, &bank::Audit { accounts: ACCOUNTS.into() }).await?;
     let is_whole = async || {
         let totals: bank::Totals = session.ask_of(root, &bank::TotalsAsked {}, PATIENCE).await?;
@@ -66,12 +79,12 @@ async fn bank_rate(env: &Env, is_uploaded: bool) -> Result<f64> {
     cluster.stop().await.map(|()| transfers as f64 / seconds)
 }
 
-/// Purchases a second, from a client.
+/// Purchases from a client, per CPU second of the node.
 async fn txmon_rate(env: &Env, is_uploaded: bool) -> Result<f64> {
     const DAYS: u32 = 100;
     let cluster = node_with(env, &types![txmon::Account], is_uploaded).await?;
     let session = cluster.session().await?;
-    let (set, began) = (session.set("txmon.account").await?, env.now());
+    let (set, began) = (session.set("txmon.account").await?, cpu_seconds(&cluster)?);
     for seq in 1..=DAYS {
         let posted = |key: u32| {
             let (time_ms, to) = (u64::from(seq) * 86_400_000, (key * 7919 + seq) % ACCOUNTS);
@@ -87,7 +100,7 @@ async fn txmon_rate(env: &Env, is_uploaded: bool) -> Result<f64> {
         session.tell_many(&Vec::from_iter((0..).zip(&day).map(tell))).await?;
     }
     session.flush().await?;
-    let (seconds, sent) = ((env.now() - began).as_secs_f64(), ACCOUNTS * DAYS);
+    let (seconds, sent) = (cpu_seconds(&cluster)? - began, ACCOUNTS * DAYS);
     let is_done = async || Ok(cluster.metric("ringfleet_set_handled_total").await? == i128::from(2 * sent));
     cluster.until("each purchase and its credit", is_done).await?;
     cluster.stop().await.map(|()| f64::from(sent) / seconds)

@@ -150,7 +150,7 @@ test("rates, hot keys, migrations, checkpoints and dead letters appear as they h
   await look(page, "checkpoints");
   await add([42, 42, 42], "9223372036854775807");
   await go(page, "Dead letters");
-  await expect(card(page, "counters: handler_failed").getByRole("row", { name: "42 Add" })).toBeVisible();
+  await expect(card(page, "counters: handler_failed").getByRole("row", { name: /42 Add overflow \S+\.rs:\d+/ })).toBeVisible();
   await expect(card(page, "counters: actor_failed")).toContainText("2 in all");
   await expect(page.getByText("--dead-letter-payloads")).toBeVisible();
   await look(page, "deadletters");

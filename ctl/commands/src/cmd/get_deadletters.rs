@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
+use ringfleet_abi::Failure;
 use ringfleet_client::{KeyType, rights};
 use ringfleet_config::keys;
 use ringfleet_node::overload::{DeadLetterRow, DeadLetterSample};
@@ -13,6 +14,7 @@ use ringfleet_records::{Key, Layout};
 use serde::Serialize;
 
 use crate::app::Cluster;
+use crate::cmd::inspect::FailureRow;
 use crate::cmd::tell::open_session;
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Format, Table, thousands};
@@ -44,6 +46,8 @@ struct Sample {
     key: Key,
     message: String,
     fields: Option<serde_json::Value>,
+    #[serde(flatten)]
+    failure: Option<FailureRow>,
 }
 
 /// What the live nodes report. A node that does not answer is a warning, or an error if the list would look empty.
@@ -118,6 +122,7 @@ async fn page(cluster: &Cluster, node: &NodeInfo) -> CtlResult<Vec<DeadLetterRow
 /// Names the message by the set's own type if possible; a message that the set sent may belong to any type.
 fn describe(sample: &DeadLetterSample, node: &str, types: &[TypeInfo], code_hash: Option<u64>) -> Sample {
     let own = types.iter().filter(|ty| Some(ty.report.code_hash) == code_hash);
+    let failure = own.clone().next().zip(sample.failure);
     let known = own.chain(types).find_map(|ty| Some((&ty.report, actor_types::answered(&ty.report, sample.kind)?)));
     let time = UNIX_EPOCH + Duration::from_millis(sample.time_ms.min(TIME_MS_MAX));
     Sample {
@@ -128,6 +133,7 @@ fn describe(sample: &DeadLetterSample, node: &str, types: &[TypeInfo], code_hash
         fields: known
             .zip(sample.payload.as_ref())
             .and_then(|((ty, known), payload)| Layout::of_message(ty, known).with_enum_numbers().decode(payload).ok()),
+        failure: failure.map(|(ty, (fault, site))| FailureRow::of(&ty.report, Failure { fault, site })),
     }
 }
 
@@ -139,8 +145,12 @@ fn table(rows: &[Row], samples: usize) -> String {
         if row.samples.is_empty() {
             table.row(head.clone().into_iter().chain(["-"; 4].map(str::to_owned)));
         }
-        for Sample { time, node, key, message, fields } in row.samples.iter().take(samples) {
-            let message = fields.as_ref().map_or_else(|| message.clone(), |fields| format!("{message} {fields}"));
+        for Sample { time, node, key, message, fields, failure } in row.samples.iter().take(samples) {
+            let mut message = fields.as_ref().map_or_else(|| message.clone(), |fields| format!("{message} {fields}"));
+            if let Some(FailureRow { fault, location }) = failure {
+                let at = location.as_ref().map(|it| format!(" at {}", it.escape_debug())).unwrap_or_default();
+                message = format!("{message} ({fault}{at})");
+            }
             table.row(std::mem::take(&mut head).into_iter().chain([
                 time.clone(),
                 node.clone(),

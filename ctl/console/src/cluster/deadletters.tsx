@@ -8,14 +8,21 @@ import { type Column, Table } from "../ui/table";
 import { SetLink } from "./columns";
 import type { DeadLetters } from "./types";
 
+type Sample = DeadLetters["samples"][number];
+
 const EVERY_MS = 6000;
+const FAILURE: Column<Sample>[] = [
+  { title: "Fault", value: (it) => it.fault ?? "–" },
+  { title: "Location", value: (it) => it.location ?? "–" },
+];
 
 function Reason({ set, reason, count, samples }: DeadLetters): VNode {
-  const columns: Column<DeadLetters["samples"][number]>[] = [
+  const columns: Column<Sample>[] = [
     { title: "Time", value: (it) => it.time, show: (it) => clock(Date.parse(it.time)) },
     { title: "Node", value: (it) => it.node },
     { title: "Key", value: (it) => String(it.key), show: (it) => <SetLink set={set} actor={String(it.key)} /> },
     { title: "Message", value: (it) => it.message },
+    ...(samples.some((it) => it.fault) ? FAILURE : []),
     { title: "Fields", value: (it) => jsonText(it.fields), show: (it) => it.fields && <code>{cut(jsonText(it.fields), 300)}</code> },
   ];
   return (

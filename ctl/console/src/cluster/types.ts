@@ -99,7 +99,16 @@ export interface DeadLetters {
   set: string;
   reason: string;
   count: number;
-  samples: { time: string; node: string; key: number | bigint | string; message: string; fields: Json }[];
+  samples: {
+    time: string;
+    node: string;
+    key: number | bigint | string;
+    message: string;
+    fields: Json;
+    /** Only if the actor has failed. */
+    fault?: string;
+    location?: string | null;
+  }[];
 }
 
 /** A set with failed actors, or whose scan did not finish. */
