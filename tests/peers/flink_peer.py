@@ -60,7 +60,7 @@ class Outcome:
 class Flink:
     """A JVM that runs jobs on a cluster inside itself, and ends with this process."""
 
-    def __init__(self, folder: Path, events: Path, parallelism: int) -> None:
+    def __init__(self, folder: Path, parallelism: int) -> None:
         self.folder, self.jobs = folder, 0
         table = importlib.import_module("pyflink.table")
         environment = {
@@ -75,9 +75,12 @@ class Flink:
         self.process = Path(f"/proc/{jvm.java.lang.management.ManagementFactory.getRuntimeMXBean().getPid()}")
         for key, value in {**SETTINGS, "parallelism.default": str(parallelism)}.items():
             self.tables.get_config().set(key, value)
+
+    def define_nexmark(self, events: Path, lateness_s: int = 0) -> None:
+        watermark = f"ts - INTERVAL '{lateness_s}' SECOND" if lateness_s else "ts"
         self.tables.execute_sql(f"""
             CREATE TEMPORARY TABLE events (
-                {COLUMNS}, ts AS TO_TIMESTAMP_LTZ(time_ms, 3), WATERMARK FOR ts AS ts
+                {COLUMNS}, ts AS TO_TIMESTAMP_LTZ(time_ms, 3), WATERMARK FOR ts AS {watermark}
             ) WITH ('connector' = 'filesystem', 'path' = {literal(events)}, 'format' = 'csv', 'csv.null-literal' = '')
         """)
         self.tables.execute_sql(f"CREATE TEMPORARY TABLE nowhere ({COLUMNS}) WITH ('connector' = 'blackhole')")
@@ -142,7 +145,8 @@ def check(rows: Counter[str], expected: Counter[str]) -> None:
 
 def measure(folder: Path, events: Path, expected: Counter[str], parallelism: int) -> Outcome:
     """Runs each job twice in one JVM, so that one run is warm, and reports the cheaper run."""
-    flink = Flink(folder, events, parallelism)
+    flink = Flink(folder, parallelism)
+    flink.define_nexmark(events)
     costs = []
     for _ in range(2):
         cost, rows = flink.answer()

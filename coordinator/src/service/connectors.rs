@@ -57,7 +57,7 @@ impl Connectors {
             return Ok(reports.values().filter(|(_, report)| reaches(scope, report)).map(aged).collect());
         };
         let known = reports.get(&report.name).map(|(_, known)| known);
-        if !known.into_iter().chain([&report]).all(|it| reaches(scope, it)) {
+        if !known.into_iter().chain([&*report]).all(|it| reaches(scope, it)) {
             let message = "the certificate does not reach the connector's set or topic".to_owned();
             return Err(Failure::refused(RefusalCode::BadRequest, message));
         }
@@ -71,7 +71,7 @@ impl Connectors {
             return Err(Failure::refused(RefusalCode::LimitExceeded, message));
         }
         report.reason.iter_mut().chain([&mut report.route]).for_each(|text| *text = clip(text, TEXT_BYTES_MAX));
-        reports.insert(report.name.clone(), (now_ms, report));
+        reports.insert(report.name.clone(), (now_ms, *report));
         Ok(Vec::new())
     }
 }
@@ -99,7 +99,7 @@ mod tests {
     fn report(name: &str, set: &str, state: &str) -> ConnectorVerb {
         let mut report = ConnectorReport::default();
         (report.name, report.end, report.state, report.is_source) = (name.into(), set.into(), state.into(), true);
-        ConnectorVerb::Report(report)
+        ConnectorVerb::Report(Box::new(report))
     }
 
     #[test]

@@ -13,6 +13,7 @@ use crate::manifest::Connector;
 
 /// A connector that waited for its destination for this share of a tick is under backpressure.
 const BLOCKED_SHARE_MIN: f64 = 0.9;
+const WAITING_SHOWN_AFTER: Duration = Duration::from_secs(2);
 
 /// The condition of a connector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +67,15 @@ pub struct Status {
     pub skipped: u64,
     /// How often it has started again.
     pub retries: u64,
+    /// The watermark that no crash takes back, in Unix milliseconds, if it has event time.
+    #[serde(default)]
+    pub watermark_ms: Option<u64>,
+    /// How far that is behind the connector's clock.
+    #[serde(default)]
+    pub watermark_lag_ms: Option<u64>,
+    /// Rows that were not sent because of their event time.
+    #[serde(default)]
+    pub late: u64,
 }
 
 impl Status {
@@ -77,6 +87,8 @@ impl Status {
             (self.name.clone(), self.route.clone(), self.state.name().to_owned());
         (report.reason, report.lag) = (self.reason.clone(), self.lag);
         (report.delivered, report.dead_letters) = (self.delivered, self.dead_letters);
+        (report.watermark_ms, report.watermark_lag_ms) = (self.watermark_ms, self.watermark_lag_ms);
+        report.late = self.late;
         report
     }
 }
@@ -90,6 +102,7 @@ pub(crate) struct Monitor {
     pub dead_letters: Count,
     pub skipped: Count,
     pub retries: Count,
+    pub late: Count,
     facts: Mutex<Facts>,
 }
 
@@ -122,9 +135,17 @@ struct Facts {
     stall: Option<String>,
     /// Says why there is lag although both ends work.
     remark: Option<String>,
+    watermark_ms: Option<u64>,
+    /// The partition that the others wait for in event time, and since when.
+    waiting_for: Option<(u32, Instant)>,
 }
 
 impl Facts {
+    fn remark(&self, now: Instant) -> Option<String> {
+        let waiting = self.waiting_for.filter(|(_, since)| now - *since >= WAITING_SHOWN_AFTER);
+        self.remark.clone().or(waiting.map(|(partition, _)| format!("event time waits for partition {partition}")))
+    }
+
     fn blocked(&self, now: Instant) -> Duration {
         self.blocked + self.blocked_since.map_or(Duration::ZERO, |since| now - since)
     }
@@ -140,6 +161,7 @@ impl Monitor {
             dead_letters: Count::default(),
             skipped: Count::default(),
             retries: Count::default(),
+            late: Count::default(),
             facts: Mutex::default(),
         }
     }
@@ -176,6 +198,17 @@ impl Monitor {
 
     pub(crate) fn set_remark(&self, remark: Option<String>) {
         self.facts().remark = remark;
+    }
+
+    pub(crate) fn set_watermark(&self, time_ms: Option<u64>) {
+        self.facts().watermark_ms = time_ms;
+    }
+
+    pub(crate) fn set_waiting_for(&self, partition: Option<u32>) {
+        let mut facts = self.facts();
+        if facts.waiting_for.map(|(known, _)| known) != partition {
+            facts.waiting_for = partition.map(|partition| (partition, self.env.now()));
+        }
     }
 
     pub(crate) fn set_lag(&self, partition: u32, lag: u64) {
@@ -222,7 +255,7 @@ impl Monitor {
             Some(failure) => (State::Retrying, Some(failure.clone())),
             None if facts.stall.is_some() => (State::Backpressure, facts.stall.clone()),
             None if facts.has_backpressure => (State::Backpressure, Some(format!("waiting for {}", facts.destination))),
-            None if facts.has_run => (State::Running, facts.remark.clone()),
+            None if facts.has_run => (State::Running, facts.remark(self.env.now())),
             None => (State::Starting, None),
         };
         Status {
@@ -235,6 +268,9 @@ impl Monitor {
             dead_letters: self.dead_letters.value(),
             skipped: self.skipped.value(),
             retries: self.retries.value(),
+            watermark_ms: facts.watermark_ms,
+            watermark_lag_ms: facts.watermark_ms.map(|time_ms| self.env.wall_ms().saturating_sub(time_ms)),
+            late: self.late.value(),
         }
     }
 }

@@ -30,7 +30,7 @@ impl Reporter<'_> {
             if let Some((state, reason)) = end {
                 (report.state, report.reason) = (state.to_owned(), reason.map(str::to_owned));
             }
-            self.client.connectors(ConnectorVerb::Report(report), timeout)
+            self.client.connectors(ConnectorVerb::Report(Box::new(report)), timeout)
         });
         join_all(calls).await.iter().all(|called| matches!(called, Err(CallError::Refused(_))))
     }

@@ -67,6 +67,8 @@ fn render(monitors: &[Monitor]) -> prometheus::Result<String> {
         "Time spent waiting for the destination.",
         &["connector"],
     )?;
+    let watermarks = gauges("ringfleet_connector_watermark_seconds", "The watermark, in Unix time.", &["connector"])?;
+    let behind = gauges("ringfleet_connector_watermark_lag_seconds", "The clock less the watermark.", &["connector"])?;
     for monitor in monitors {
         let status = monitor.status();
         let name = status.name.as_str();
@@ -76,9 +78,11 @@ fn render(monitors: &[Monitor]) -> prometheus::Result<String> {
         for (partition, lag) in monitor.lag_by_partition() {
             lags.with_label_values(&[name, &partition.to_string()]).set(lag as f64);
         }
-        for (outcome, count) in
-            [("delivered", status.delivered), ("dead_letter", status.dead_letters), ("skipped", status.skipped)]
-        {
+        for (family, ms) in [(&watermarks, status.watermark_ms), (&behind, status.watermark_lag_ms)] {
+            ms.into_iter().for_each(|ms| family.with_label_values(&[name]).set(ms as f64 / 1e3));
+        }
+        let counts = [status.delivered, status.dead_letters, status.skipped, status.late];
+        for (outcome, count) in ["delivered", "dead_letter", "skipped", "late"].into_iter().zip(counts) {
             records.with_label_values(&[name, outcome]).inc_by(count as f64);
         }
         retries.with_label_values(&[name]).inc_by(status.retries as f64);

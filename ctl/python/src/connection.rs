@@ -19,7 +19,7 @@ use crate::error::{Kind, Result};
 use crate::pending::{Output, Pending, env};
 use crate::subscription::Subscription;
 use crate::values::{Fields, ShownKey, seconds, simplify, to_json};
-use crate::{arrow, bulk, deploy, tables};
+use crate::{arrow, bulk, deploy, history, rows, tables};
 
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -129,7 +129,7 @@ impl Key {
     }
 }
 
-fn key_form(text: &str) -> Result<KeyForm> {
+pub fn key_form(text: &str) -> Result<KeyForm> {
     text.parse().map_err(|_| Kind::Invalid.because("key_form must be auto, u64 or text"))
 }
 
@@ -199,7 +199,7 @@ impl Connection {
             let actor = cluster.answer(cluster.session.inspect(set.id(), key.hash, cluster.timeout)).await?;
             let Some(actor) = actor else { return Ok(Output::none()) };
             let value = set.decode_state(&actor.state).map_err(|error| Kind::Refused.because(error))?;
-            let fields = Fields { value, shapes: set.ty.state_fields() };
+            let fields = Fields::of_state(&set, value);
             let failure = actor.failure.map(|failure| set.describe_failure(failure));
             Ok(Output::of((ShownKey::from(key), actor.timestamp.0, fields, failure)))
         }))
@@ -245,12 +245,27 @@ impl Connection {
         stream: &Bound<'_, PyCapsule>,
         key: String,
         form: &str,
+        timing: Option<rows::Timing>,
     ) -> PyResult<Pending> {
         let (cluster, form, reader) = (self.0.clone(), key_form(form)?, arrow::import(stream)?);
         Ok(Pending::new(async move {
             let set = cluster.set(&set, cluster.timeout).await?;
-            bulk::tell(&cluster, &set, &message, reader, (&key, form)).await.map(Output::of)
+            rows::tell(&cluster, (&set, &message), reader, (&key, form), timing).await.map(Output::of)
         }))
+    }
+
+    fn warm(
+        &self,
+        set: String,
+        inputs: Vec<(String, Bound<'_, PyAny>)>,
+        options: history::Options,
+        meter: &history::Meter,
+    ) -> PyResult<Pending> {
+        let (cluster, counts) = (self.0.clone(), meter.0.clone());
+        let inputs = inputs.into_iter().map(history::input).collect::<PyResult<_>>()?;
+        Ok(Pending::new(
+            async move { history::warm::warm(&cluster, &set, inputs, options, counts).await.map(Output::of) },
+        ))
     }
 
     fn export(&self, set: String) -> Pending {

@@ -1,10 +1,12 @@
 //! The long arithmetic of Python's handlers, in the handler language. Packages get copies of the functions that they call.
 //!
-//! No function loops or faults, because a fault must name the caller's line. `_compiler/prelude.py` checks operands and results.
+//! No function here loops or faults, because a fault must name the caller's line. `_compiler/prelude.py` checks operands and results.
 #![allow(dead_code, missing_docs, clippy::all, clippy::pedantic, reason = "only its program is used")]
 
 use ringfleet_actor::math;
 use ringfleet_actor::prelude::*;
+
+use crate::summaries::{Templates, use_all};
 
 /// The powers of ten that a double holds exactly.
 const TENS: [f64; 23] = [
@@ -24,6 +26,10 @@ pub struct Library {}
 #[handlers]
 impl Library {
     fn on_nothing(&mut self, _m: &Nothing, _ctx: &mut Ctx) {}
+
+    fn summaries(all: &mut Templates) {
+        use_all(all)
+    }
 
     /// Rounded once. Both have at most 64 bits, and `b` is not 0.
     fn divide_ints(a: i128, b: i128) -> f64 {

@@ -28,12 +28,12 @@ pub fn pack(package: &str) -> PyResult<Vec<u8>> {
     Ok(bytes)
 }
 
-/// As JSON: the program of the library, and the names of the calls of `Ctx`.
+/// As JSON: the program of the library, the names of the calls of `Ctx`, and the kinds of summaries.
 #[pyfunction]
 pub fn library() -> PyResult<String> {
     let program = Library::DESCRIPTOR.program().map_err(refusal)?.without_places();
     let calls = Vec::from_iter(ringfleet_ir::ctx::CALLS.iter().map(|call| call.name));
-    Ok(json!({ "program": program, "calls": calls }).to_string())
+    Ok(json!({ "program": program, "calls": calls, "summaries": crate::summaries::described() }).to_string())
 }
 
 /// Runs a package's handlers without a cluster, to compare them with CPython.

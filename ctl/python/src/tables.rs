@@ -8,6 +8,7 @@ use arrow_array::ffi_stream::RecordBatchStreamReader;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyCapsule;
+use ringfleet_actor::{TableData, TableDescriptor};
 use ringfleet_client::tables::{NewTable, TableInfo, TableSchema, TableShape, TableVersion};
 use ringfleet_records::arrow::BatchEncoder;
 use ringfleet_records::{Encoder, Layout, Rows, floats};
@@ -52,11 +53,26 @@ impl Source {
             Self::Stream(reader) => encode(reader, schema).map(Encoded::Rows),
         }
     }
+
+    /// As the first version of a table in this process.
+    pub fn into_data(self, table: &TableDescriptor, options: &ImportOptions) -> Result<TableData> {
+        let encoded = self.import(&ringfleet_describe::schema(table), options)?;
+        TableData::copy_of(table, 1, encoded.bytes()).map_err(invalid)
+    }
 }
 
 enum Encoded {
     File(Imported),
     Rows(Vec<u8>),
+}
+
+impl Encoded {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::File(imported) => imported.bytes(),
+            Self::Rows(bytes) => bytes,
+        }
+    }
 }
 
 fn invalid(cause: impl ToString) -> Error {
@@ -141,10 +157,8 @@ pub async fn put(
     let schema = schema(cluster, name).await?;
     let (encoded, schema) = env().run_blocking(move || (source.import(&schema, &options), schema)).await;
     let encoded = encoded?;
-    let (bytes, warnings) = match &encoded {
-        Encoded::File(imported) => (imported.bytes(), imported.warnings().to_vec()),
-        Encoded::Rows(bytes) => (&bytes[..], Vec::new()),
-    };
+    let (bytes, warnings) =
+        (encoded.bytes(), if let Encoded::File(it) = &encoded { it.warnings().to_vec() } else { Vec::new() });
     let version = cluster.client()?.put_table(NewTable::bytes(&schema, bytes).note(note), cluster.timeout).await?;
     Ok((version_json(&version).to_string(), warnings))
 }

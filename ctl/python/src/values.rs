@@ -9,7 +9,7 @@ use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyMapping, Py
 use ringfleet_config::by_name::NamedSet;
 use ringfleet_config::schemas::{self, Schema};
 use ringfleet_proto::control::{Scalar, Shape, TypedField};
-use ringfleet_records::{Key, floats};
+use ringfleet_records::{Key, Layout, floats};
 use serde_json::{Map, Number, Value};
 
 use crate::error::{Kind, Result};
@@ -95,7 +95,18 @@ impl Fields {
         (name, Self { value, shapes })
     }
 
-    /// The same for a published message, without its set.
+    /// A state. The results of its windows and sketches are not among its stored fields.
+    pub fn of_state(set: &NamedSet, value: Value) -> Self {
+        let (layout, mut shapes) = (Layout::of_state(&set.ty), set.ty.state_fields());
+        let names = value.as_object().into_iter().flat_map(Map::keys);
+        let results = names.filter(|name| layout.is_double(name) && shapes.iter().all(|it| it.name != **name));
+        let double =
+            |name: &String| TypedField { name: name.clone(), offset_bytes: 0, shape: Shape::Scalar(Scalar::F64) };
+        shapes.extend(Vec::from_iter(results.map(double)));
+        Self { value, shapes }
+    }
+
+    /// The name and fields of a published message, without its set.
     pub fn of_published(schema: Option<&Schema>, kind: u16, payload: &[u8]) -> (String, Self) {
         let (name, value) = schemas::decode(schema, kind, payload);
         (name, Self { value, shapes: schema.map(|schema| schema.fields.clone()).unwrap_or_default() })

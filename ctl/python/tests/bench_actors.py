@@ -19,7 +19,7 @@ import ringfleet as rf
 from oracle import load
 
 RUNS = 3
-EVENTS, CARDS, BATCH = 4_000_000, 100_000, 10_000
+EVENTS, CARDS, BATCH = 1_000_000, 25_000, 50_000
 WINDOW_MS, LIMIT_CENTS, KEPT = 3_600_000, 150_000, 8
 
 
@@ -58,7 +58,7 @@ def post(postings, is_python, has_model):
             connection.put_table("txmon.model", ledger.MODEL)
         _, seconds = timed(lambda: connection.tell_table(accounts, "Posting", postings))
         states = connection.export(accounts).to_pandas()[["key", "paid", "alerts", "spent_cents"]]
-        return sorted(states.query("paid or alerts").itertuples(index=False, name=None)), seconds
+        return sorted(states.query("paid > 0 or alerts > 0").itertuples(index=False, name=None)), seconds
 
 
 def txmon():

@@ -2,6 +2,7 @@
 # Builds the wheel, installs it into a fresh virtual environment, and tests it against a cluster of real processes.
 #
 # Usage: run.sh BINARY [MATURIN_ARGUMENT...], where BINARY is ringfleet-under-test. Needs maturin on the PATH.
+# With RINGFLEET_TEST_KAFKA_JARS it runs only the tests that need Kafka.
 set -euo pipefail
 RINGFLEET_BINARY=$(realpath "$1")
 export RINGFLEET_BINARY PYTHONDONTWRITEBYTECODE=1
@@ -16,7 +17,11 @@ install=("$scratch/venv/bin/pip" install --quiet --disable-pip-version-check --n
 # It must work without any optional package.
 "$scratch/venv/bin/python" -c 'import ringfleet; print("ringfleet", ringfleet.__version__)'
 "${install[@]}" -r tests/requirements.txt
+if [[ -n "${RINGFLEET_TEST_KAFKA_JARS:-}" ]]; then
+    "$scratch/venv/bin/python" -m pytest -p no:cacheprovider tests/test_takeover.py
+    exit
+fi
 "$scratch/venv/bin/python" -m pytest -p no:cacheprovider tests
 if [[ "$(uname -m)" == x86_64 ]]; then
-    bash ../../tests/device/emulated.sh "$scratch/venv/bin/python" -m pytest -p no:cacheprovider tests/test_txmon.py -k on_a_gpu
+    bash ../../tests/device/emulated.sh "$scratch/venv/bin/python" -m pytest -p no:cacheprovider tests -k on_a_gpu
 fi

@@ -4,7 +4,6 @@ import asyncio
 import dataclasses
 import json
 import os
-import signal
 import subprocess
 
 import ledger
@@ -36,8 +35,7 @@ async def run(local, postings, is_python, kills):
 
         async def kill():
             if kills:
-                processes = json.loads(local.run("-o", "json", "dev", "status", f"--dir={local.config.parent / 'dev'}"))
-                os.kill(next(it["pid"] for it in processes if it["name"] == "n2"), signal.SIGKILL)
+                local.kill("n2")
                 # It ends when the lease has, and the other node has recovered the sets.
                 await ledger.ask_all(cluster, accounts, "AccountAsked", [(key, {}) for key in range(64)])
 
@@ -56,7 +54,7 @@ async def run(local, postings, is_python, kills):
 def test_the_same_alerts_through_a_killed_node_and_a_changed_rule():
     postings, found = ledger.postings(BINARY), []
     for is_python in (False, True):
-        with rf.LocalCluster(nodes=2, workers=1, devices="cpu", binary=BINARY) as local:
+        with rf.LocalCluster(nodes=2, workers=1, devices="cpu", binary=BINARY, lease_ms=10_000) as local:
             found.append(asyncio.run(run(local, postings, is_python, kills=is_python)))
     alerts = pd.DataFrame(
         found[0], columns=["account", "cents", "first", "last", "rules", "model", "score", "count", "rule"]

@@ -14,18 +14,18 @@ use crate::layout::{Kind, LENGTH_BYTES, Layout};
 impl Layout {
     /// The fields in `bytes` as a flat JSON object. Bytes after the last field are ignored.
     pub fn decode(&self, bytes: &[u8]) -> Result<Value, MessageError> {
-        self.check(bytes.len())?;
+        let bytes = &self.readable(bytes)?;
         serde_json::to_value(View::Struct(self, bytes)).map_err(|error| MessageError::NotJson(error.to_string()))
     }
 
     /// The same object without a tree, and with its members in the order of the fields.
     pub fn to_object<'a>(&'a self, bytes: &'a [u8]) -> Result<impl Serialize + 'a, MessageError> {
-        self.check(bytes.len()).map(|()| Widened(View::Struct(self, bytes)))
+        self.readable(bytes).map(|bytes| Object(self, bytes))
     }
 
     /// Each field's name and value, in order, for a terminal: control characters are escaped.
     pub fn to_text(&self, bytes: &[u8]) -> Result<Vec<(String, String)>, MessageError> {
-        self.check(bytes.len())?;
+        let bytes = self.readable(bytes)?;
         let text = |value: View<'_>| escape_controls(&value.to_plain());
         Ok(self.fields.iter().map(|it| (it.name.clone(), text(it.kind.view(&bytes[it.range()])))).collect())
     }
@@ -132,6 +132,14 @@ impl Serialize for View<'_> {
                 serializer.collect_map(layout.fields.iter().map(|it| (&it.name, it.kind.view(&bytes[it.range()]))))
             }
         }
+    }
+}
+
+struct Object<'a>(&'a Layout, Cow<'a, [u8]>);
+
+impl Serialize for Object<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Widened(View::Struct(self.0, &self.1)).serialize(serializer)
     }
 }
 

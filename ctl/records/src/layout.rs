@@ -9,6 +9,7 @@ use ringfleet_proto::control::{
 };
 
 use crate::error::MessageError;
+use crate::summaries::Summary;
 use crate::{floats, time};
 
 /// Strings and vectors begin with their length, a little-endian `u16`.
@@ -25,6 +26,8 @@ pub struct Layout {
     extent: usize,
     /// The key's column in an export that may be loaded into this message.
     state_key_column: Option<String>,
+    /// Those of a state whose results are among the fields.
+    pub(crate) summaries: Vec<Summary>,
 }
 
 #[derive(Clone, Debug)]
@@ -57,10 +60,10 @@ impl Layout {
         Self::of_record(&RecordLayout::of_message(ty, message))
     }
 
-    /// Of the type's state.
+    /// Of the type's state, for reading it. A window or sketch has its results for fields.
     #[must_use]
     pub fn of_state(ty: &TypeReport) -> Self {
-        Self::of_record(&RecordLayout::of_state(ty))
+        Self::of_record(&RecordLayout::of_state(ty)).with_readings()
     }
 
     fn of_record(record: &RecordLayout) -> Self {
@@ -97,7 +100,13 @@ impl Layout {
     }
 
     pub(crate) fn new(fields: Vec<Field>, bytes: usize) -> Self {
-        Self { extent: fields.iter().map(|field| field.end).max().unwrap_or(0), fields, bytes, state_key_column: None }
+        let extent = fields.iter().map(|field| field.end).max().unwrap_or(0);
+        Self { extent, fields, bytes, state_key_column: None, summaries: Vec::new() }
+    }
+
+    /// The size, or where the last stored field ends if that is later.
+    pub(crate) fn stored_bytes(&self) -> usize {
+        self.bytes.max(self.extent)
     }
 
     /// The same layout, with enums decoded as their numbers instead of their names.
@@ -221,7 +230,7 @@ impl Kind {
             Self::Vector { element, capacity, items_offset } => {
                 element.bytes().saturating_mul(*capacity).saturating_add(*items_offset)
             }
-            Self::Struct(layout) => layout.bytes.max(layout.extent),
+            Self::Struct(layout) => layout.stored_bytes(),
         }
     }
 }

@@ -92,10 +92,22 @@ impl Rows {
 
     /// Each row's key and payload.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (u64, &[u8])> {
-        (0..self.len()).map(|at| {
-            let start = at.checked_sub(1).map_or(0, |before| self.ends[before]);
-            (self.keys[at], &self.payloads[start..self.ends[at]])
-        })
+        (0..self.len()).map(|at| self.row(at))
+    }
+
+    /// One row's key and payload.
+    #[must_use]
+    #[inline]
+    pub fn row(&self, at: usize) -> (u64, &[u8]) {
+        let start = at.checked_sub(1).map_or(0, |before| self.ends[before]);
+        (self.keys[at], &self.payloads[start..self.ends[at]])
+    }
+
+    /// The spelling of one row's key, if keys are texts.
+    #[must_use]
+    pub fn text(&self, at: usize) -> Option<&str> {
+        let end = *self.text_ends.get(at)?;
+        Some(&self.texts[at.checked_sub(1).map_or(0, |before| self.text_ends[before])..end])
     }
 }
 

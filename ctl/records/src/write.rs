@@ -207,7 +207,7 @@ impl Text {
     }
 
     fn push(&mut self, key: u64, name: Option<&str>, bytes: &[u8]) -> Result<(), Error> {
-        self.layout.check(bytes.len())?;
+        let bytes = self.layout.readable(bytes)?;
         let unwritable = |error| Error::new(ErrorKind::Io, error);
         let out = &mut self.buffer;
         if !self.is_csv {

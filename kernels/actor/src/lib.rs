@@ -50,6 +50,7 @@
 //! | [`bounded`] | strings and vectors with a fixed capacity |
 //! | [`ctx`], [`address`], [`sends`] | a handler's context, its destinations, and the buffer of its sends |
 //! | [`reduction`] | reductions and barriers over a set |
+//! | [`event_time`] | watermarks and alarms; [`macro@summary`] declares windows and sketches |
 //! | [`table`] | shared tables and models |
 //! | [`descriptor`] | runtime descriptions of types |
 //! | [`package`] | types as files, for a running cluster |
@@ -73,6 +74,7 @@ pub mod code;
 mod combine;
 pub mod ctx;
 pub mod descriptor;
+pub mod event_time;
 pub mod fault;
 pub mod floats;
 pub mod function;
@@ -106,7 +108,7 @@ pub use message::{AnyMessage, Message, PaddedMessage};
 pub use ops::{FUEL_PER_MESSAGE, Fuel};
 pub use plain::{FieldDescriptor, FieldType, Plain, VariantDescriptor};
 pub use ringfleet_abi::{ActorId, ActorKey, Combiner, Envelope, Flags, Hlc, SetId};
-pub use ringfleet_macros::{actor, device_fn, handlers, message, plain};
+pub use ringfleet_macros::{actor, device_fn, handlers, message, plain, summary};
 pub use sends::{SendBuffer, Target};
 pub use table::{AnyTable, Category, Model, MultiModel, Table, TableData, TableDescriptor};
 
@@ -116,7 +118,7 @@ pub mod prelude {
         Actor, ActorRef, AnyActor, AnyMessage, BoundedString, BoundedVec, Ctx, Message, PaddedMessage, ReplyTo, Topic,
         TypeRegistry, math, types,
     };
-    pub use ringfleet_macros::{actor, device_fn, handlers, message, plain};
+    pub use ringfleet_macros::{actor, device_fn, handlers, message, plain, summary};
 }
 
 /// The descriptors of actor types: `types![Carrier, Airport]` is a `Vec<&'static TypeDescriptor>`.
@@ -135,4 +137,5 @@ macro_rules! types {
 #[doc = include_str!("../../../docs/develop/examples.md")]
 #[doc = include_str!("../../../docs/develop/reductions.md")]
 #[doc = include_str!("../../../docs/develop/wide-actors.md")]
+#[doc = include_str!("../../../docs/develop/windows.md")]
 pub struct LanguagePage;

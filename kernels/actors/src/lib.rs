@@ -16,6 +16,7 @@
 //! | [`txmon`] | `txmon.account`, `txmon.case`, `txmon.desk`: transaction monitoring |
 //! | [`txmon::v2`] | `txmon.v2.account`, `txmon.v2.case`: the same with more rules, in a table, and a model |
 //! | [`nexmark`] | `nexmark.seller`, `nexmark.lot`, `nexmark.category`, `nexmark.window`: streaming queries over auctions |
+//! | [`nexmark::v2`] | `nexmark.v2.lot`, `nexmark.v2.seller`, `nexmark.v2.tally`: the same over rows that are out of order |
 //!
 //! Deliberately absent: I/O. Streams, files and clients belong to those who run the actors.
 
@@ -71,6 +72,9 @@ pub fn types() -> Vec<&'static TypeDescriptor> {
         courier::Courier,
         txmon::v2::account::Account,
         txmon::v2::case::Case,
+        nexmark::v2::lot::Lot,
+        nexmark::v2::seller::Seller,
+        nexmark::v2::tally::Tally,
     ]
 }
 

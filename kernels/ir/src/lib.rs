@@ -13,6 +13,7 @@
 //! | [`externals`] | what only rustc knows of those names |
 //! | [`ctx`], [`bounded`] | the calls of `Ctx` and the methods of strings and vectors, as tables |
 //! | [`floats`] | the formats with fewer bits than `f32`, as a table, and their conversions |
+//! | [`summaries`] | windows, sketches and alarms: their texts, and the same for the host |
 //! | [`tables`] | how trees and programs refer to shared tables |
 //! | [`parallel`] | wide types: the limits, order and form of their parallel loops |
 //! | [`ty`], [`infer`] | types while they are being found out, and how |
@@ -50,6 +51,8 @@ pub mod program;
 pub mod raw;
 pub mod scalar;
 pub mod show;
+#[doc(hidden)]
+pub mod summaries;
 pub mod tables;
 pub mod ty;
 pub mod verify;

@@ -162,6 +162,14 @@ pub enum ExprKind {
         path: Path,
         args: Vec<Expr>,
     },
+    /// `self.spent.add(..)`: a method of a summary in the state
+    Summary {
+        /// An expression of the receiver's type that needs no variable.
+        typed: Box<TokenStream>,
+        name: Ident,
+        /// The first is a reference to the receiver.
+        args: Vec<Expr>,
+    },
     /// `math::exp(x)`
     Math {
         /// What stands before the name: perhaps another module called `math`.
@@ -276,6 +284,7 @@ impl Expr {
             Assign { place, value } | AssignOp { place, value, .. } => vec![place, value],
             Checked { operands: all, .. } | Tuple(all) | Array(all) => all.iter().collect(),
             Convert { args, .. } | Helper { args, .. } | Free { args, .. } => args.iter().collect(),
+            Summary { args, .. } => args.iter().collect(),
             Math { args, .. } | Actor { args, .. } | Ctx { args, .. } => args.iter().collect(),
             Method { receiver, args, .. } | Bounded { receiver, args, .. } => {
                 [&**receiver].into_iter().chain(args).collect()

@@ -22,6 +22,7 @@
 //! | `structs`, `fields` | `#[message]`, `#[plain]`, `#[actor]`: layout and padding |
 //! | `combine` | `#[combine]` on the fields of a message |
 //! | `reduction` | `#[reduction]` and `#[completes]`: reductions over a set, written out in the subset |
+//! | `summary` | `#[summary]`: windows and sketches, likewise |
 //! | `recovery` | stand-ins for rejected items, so that one mistake gives one error |
 //! | `enums` | `#[plain]` on enums |
 //! | `text` | hashes of source text |
@@ -51,6 +52,7 @@ mod races;
 mod recovery;
 mod reduction;
 mod structs;
+mod summary;
 mod text;
 mod tree;
 mod types;
@@ -123,6 +125,15 @@ pub fn handlers(attr: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn reduction(attr: TokenStream, item: TokenStream) -> TokenStream {
     reduction::value(attr.into(), item.into()).into()
+}
+
+/// Declares a window or a sketch, for fields of a state: `#[summary(sliding = "1h", buckets = 12)] struct Hour;`.
+///
+/// The first option is `sliding`, `tumbling`, `decay`, `last`, `distinct`, `quantiles`, `top` or `map`. A handler calls the methods of a
+/// field as `self.spent.add(..)`, and those of any other place as `Hour::add(&mut place, ..)`. Elsewhere they give a `Call`, which is `run`.
+#[proc_macro_attribute]
+pub fn summary(attr: TokenStream, item: TokenStream) -> TokenStream {
+    summary::summary(attr.into(), item.into()).unwrap_or_else(|error| error.into_compile_error()).into()
 }
 
 /// Makes a free function one that handlers call, on every device.

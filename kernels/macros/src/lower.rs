@@ -21,6 +21,7 @@ mod ctx;
 mod parallel;
 mod stencil;
 mod sugar;
+mod summary;
 
 /// The error for a literal that handlers do not have.
 pub const OTHER_LITERALS: &str = "this kind of literal is not supported in a handler: use a number, `b'x'` or a string";
@@ -537,8 +538,10 @@ impl Lowering<'_> {
         if **name == "default" {
             return refuse(function, "name the type, as in `Point::default()`");
         }
-        // `#[reduction]` gives its struct this `#[device_fn]`.
-        if segments.iter().any(|segment| is_type(segment)) && **name != "__merge" {
+        // `#[reduction]` and `#[summary]` give their structs such functions.
+        let is_generated =
+            **name == "__merge" || **name == "__use_all" || crate::summary::changes(name).is_some() && !own;
+        if segments.iter().any(|segment| is_type(segment)) && !is_generated {
             let instead = match self.known.is_free {
                 true => format!("write a free `fn {name}(..)` with `#[device_fn]`"),
                 false => format!(
@@ -635,6 +638,9 @@ impl Lowering<'_> {
         }
         if let Some(text) = bounded::literal_into(call) {
             return Ok(text);
+        }
+        if let Some(summary) = self.summary_call(call)? {
+            return Ok(summary);
         }
         let wants = |args: usize| {
             if call.args.len() == args {

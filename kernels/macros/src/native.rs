@@ -236,6 +236,13 @@ impl Native {
                 let called = free_call(krate, path, &self.values(args), span);
                 quote_spanned!(span=> #krate::__private::run(#called, #fuel)?)
             }
+            ExprKind::Summary { name, args, .. } => {
+                let (krate, fuel, rest) = (&self.krate, &self.fuel, self.values(&args[1..]));
+                // Without `&mut`, so that the arguments may read the state.
+                let ExprKind::Ref { mutable, value } = &args[0].kind else { unreachable!("it is a reference") };
+                let receiver = self.place(value, if *mutable { Access::Mut } else { Access::Shared });
+                quote_spanned!(span=> #krate::__private::run(#krate::__private::called(#receiver.#name(#(#rest),*)), #fuel)?)
+            }
             ExprKind::Math { module, name, args } => {
                 let (krate, args, fuel) = (&self.krate, self.values(args), &self.fuel);
                 let name = Ident::new(&name.to_string(), span);
@@ -499,7 +506,7 @@ pub fn gives(function: &Function) -> TokenStream {
 
 /// The call of a free function, or what rustc says of one that is not for devices. All calls with one place in the text look alike, so that it
 /// says it once.
-pub fn free_call(krate: &TokenStream, path: &syn::Path, args: &[TokenStream], span: Span) -> TokenStream {
+pub fn free_call(krate: &TokenStream, path: &impl quote::ToTokens, args: &[TokenStream], span: Span) -> TokenStream {
     let span = Span::mixed_site().located_at(span);
     let call = quote_spanned!(span=> #path(#(#args),*));
     quote_spanned!(span=> #krate::__private::called(#call))

@@ -328,7 +328,9 @@ impl Body<'_> {
                 }
                 args.iter().for_each(|arg| self.argument(arg));
             }
-            ExprKind::Free { args, .. } => args.iter().for_each(|arg| self.argument(arg)),
+            ExprKind::Free { args, .. } | ExprKind::Summary { args, .. } => {
+                args.iter().for_each(|arg| self.argument(arg))
+            }
             ExprKind::Ctx { name, .. } if !CTX_CALLS.iter().any(|allowed| name == allowed) => self.refuse(
                 expr.span,
                 format!("a parallel loop cannot call `ctx.{name}`: call it before or after the loop"),

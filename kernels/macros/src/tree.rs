@@ -136,7 +136,7 @@ impl Names<'_> {
     }
 
     /// A free function, by a call of it that is never made.
-    fn call(&mut self, path: &Path, args: &[Expr], span: Span) -> u32 {
+    fn call(&mut self, path: &impl ToTokens, args: &[Expr], span: Span) -> u32 {
         let krate = self.krate;
         self.calls.at(path.to_token_stream().to_string(), || {
             let never = |arg: &Expr| {
@@ -517,6 +517,10 @@ impl<'a, 'k> Reader<'a, 'k> {
             }
             ExprKind::Free { path, args } => {
                 let function = self.names.call(path, args, expr.span);
+                To::Free { function, args: self.arguments(args)? }
+            }
+            ExprKind::Summary { typed, name, args } => {
+                let function = self.names.call(&quote!(#typed.#name), &args[1..], expr.span);
                 To::Free { function, args: self.arguments(args)? }
             }
             ExprKind::Actor { function, args } => self.actor(function, args, expr.span)?,

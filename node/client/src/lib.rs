@@ -22,6 +22,8 @@ mod columns;
 mod coordinators;
 mod driver;
 mod error;
+#[doc(hidden)]
+pub mod event_time;
 mod export;
 mod gathered;
 mod key_texts;
@@ -57,7 +59,7 @@ pub use export::{Export, StateBatch};
 pub use key_texts::KeyError;
 pub use operations::ActorState;
 #[doc(hidden)]
-pub use producer::Note;
+pub use producer::{Note, Resumed};
 pub use producer::{PartitionInfo, Producer, ProducerError, ProducerInfo, Record};
 pub use recovery::Recovered;
 pub use ringfleet_abi::operation::Failure;

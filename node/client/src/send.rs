@@ -89,6 +89,14 @@ impl Shared {
         Ok(has_room)
     }
 
+    /// Queues a short broadcast for the shards of these keys. It may exceed the window.
+    pub(crate) fn queue_broadcast(&self, set: SetId, keys: &[u64], kind: u16, payload: &[u8]) {
+        let state = self.lock();
+        if state.check_open().is_ok() {
+            self.queue_all(state, keys.iter().map(|&key| Tell { set, key, kind, payload }), Flags::BROADCAST);
+        }
+    }
+
     fn queue_all<'a>(
         &self,
         mut state: std::sync::MutexGuard<'_, State>,

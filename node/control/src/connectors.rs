@@ -28,6 +28,12 @@ wire! {
         pub delivered: u64,
         /// Records that went to the dead-letter topic.
         pub dead_letters: u64,
+        /// The watermark in Unix milliseconds, if it has event time.
+        pub watermark_ms: Option<u64>,
+        /// How far that is behind the connector's clock.
+        pub watermark_lag_ms: Option<u64>,
+        /// Rows that were not sent because of their event time.
+        pub late: u64,
         /// How old the report is. The coordinator sets it.
         pub age_ms: u64,
     }
@@ -37,7 +43,7 @@ wire! {
     /// A request about the connectors of the caller's tenant. Both are answered with [`AdminReply::Connectors`](crate::AdminReply).
     pub enum ConnectorVerb {
         /// Replaces the last report of that name. The answer is empty.
-        Report(ConnectorReport),
+        Report(Box<ConnectorReport>),
         /// The latest reports, by name.
         List,
     }

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringfleet_actor::TypeRegistry;
 use ringfleet_actor::loaded::ActorType;
-use ringfleet_actor::{FieldDescriptor, FieldType, TableDescriptor, TypeRegistry};
-use ringfleet_ir::floats::Format;
-use ringfleet_proto::control::TypedField;
-use ringfleet_proto::control::tables::{TableSchema, TableShape, TypeTables};
+pub(crate) use ringfleet_describe::schema;
+use ringfleet_proto::control::tables::TypeTables;
 
 /// What a node tells the coordinator.
 pub(crate) fn declarations(types: &TypeRegistry) -> Vec<TypeTables> {
@@ -44,25 +43,4 @@ pub(crate) fn check_declarations(types: impl Iterator<Item = ActorType>) -> Resu
         }
     }
     Ok(())
-}
-
-pub(crate) fn schema(table: &TableDescriptor) -> TableSchema {
-    let row = table.row();
-    let value = [FieldDescriptor { name: "value", offset: 0, ty: row }];
-    let fields = match row {
-        FieldType::Struct(_, [code]) if Format::of_field(code.name).is_some() => &value,
-        FieldType::Struct(_, fields) => fields,
-        _ => &value,
-    };
-    let typed = |field: &FieldDescriptor| TypedField {
-        name: field.name.to_owned(),
-        offset_bytes: field.offset as u16,
-        shape: crate::report::shape(&field.ty),
-    };
-    let shape = match table.features() {
-        Some(features) => TableShape::Model { features: features as u32 },
-        None => TableShape::Rows { row_bytes: row.bytes() as u32, fields: fields.iter().map(typed).collect() },
-    };
-    TableSchema::new(table.name().to_owned(), table.layout_hash(), shape)
-        .declaring(table.named_features(), table.outputs())
 }

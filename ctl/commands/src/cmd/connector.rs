@@ -9,6 +9,8 @@ use serde_json::json;
 
 use crate::app::{App, Cluster, call_error};
 use crate::error::{CtlError, CtlResult};
+use crate::files::count;
+use crate::groups;
 use crate::out::{self, Table, escape_controls, thousands};
 use crate::settings::asked_to_stop;
 use crate::{document, http, node_store};
@@ -153,4 +155,15 @@ fn table(reports: &[ConnectorReport]) -> String {
         ]);
     }
     table.render()
+        + &String::from_iter(reports.iter().filter_map(watermark).map(|line| format!("watermark of {line}\n")))
+}
+
+/// That of a source with event time, in words.
+pub(crate) fn watermark(report: &ConnectorReport) -> Option<String> {
+    let (time, lag) = (groups::timestamp(report.watermark_ms?), groups::span(report.watermark_lag_ms?));
+    Some(format!(
+        "connector {}: {time}, {lag} behind, {}",
+        escape_controls(&report.name),
+        count(report.late, "late row")
+    ))
 }

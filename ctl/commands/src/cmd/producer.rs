@@ -1,6 +1,7 @@
 //! `ringfleet producer list|forget`
 
 use clap::Subcommand;
+use ringfleet_client::event_time::END_MS;
 use ringfleet_client::{ProducerError, ProducerInfo};
 use serde_json::{Value, json};
 
@@ -55,7 +56,12 @@ fn to_json(producer: &ProducerInfo) -> Value {
     let partitions = producer.partitions.iter().map(
         |it| json!({ "partition": it.partition, "resume_position": it.resume_position, "end_position": it.end_position }),
     );
-    json!({ "name": producer.name, "session": producer.session, "partitions": partitions.collect::<Vec<_>>() })
+    let mut all =
+        json!({ "name": producer.name, "session": producer.session, "partitions": Vec::from_iter(partitions) });
+    for (name, time_ms) in [("watermark_ms", producer.watermark_ms), ("history_end_ms", producer.history_end_ms)] {
+        time_ms.into_iter().for_each(|time_ms| all[name] = time_ms.into());
+    }
+    all
 }
 
 fn table(producers: &[ProducerInfo]) -> String {
@@ -70,7 +76,11 @@ fn table(producers: &[ProducerInfo]) -> String {
             row([None; 3]);
         }
     }
-    table.render()
+    let line = |it: &ProducerInfo| match it.watermark_ms? {
+        END_MS => Some(format!("{} has ended its event time\n", it.name)),
+        time_ms => Some(format!("{} has the watermark {}\n", it.name, crate::groups::timestamp(time_ms))),
+    };
+    table.render() + &String::from_iter(producers.iter().filter_map(line))
 }
 
 pub(super) fn explain(attempt: &str, error: &ProducerError) -> CtlError {

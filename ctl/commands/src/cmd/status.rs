@@ -1,9 +1,11 @@
 //! `ringfleet status`
 
 use ringfleet_proto::control::ClusterStatus;
+use ringfleet_proto::control::connectors::ConnectorReport;
 use ringfleet_proto::control::durability::GroupInfo;
 use serde::Serialize;
 
+use super::connector;
 use crate::app::App;
 use crate::error::{CtlError, CtlResult};
 use crate::health::{ClusterState, Health};
@@ -16,6 +18,9 @@ struct Page<'a> {
     #[serde(flatten)]
     health: &'a Health,
     groups: &'a [GroupInfo],
+    /// The sources that have event time.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    watermarks: &'a [ConnectorReport],
 }
 
 /// Arguments of `status`.
@@ -33,9 +38,14 @@ pub async fn run(app: &App, args: &StatusArgs) -> CtlResult {
 }
 
 async fn print(app: &App) -> CtlResult<Health> {
-    let state = ClusterState::read(&app.cluster()?).await?;
+    let cluster = app.cluster()?;
+    let state = ClusterState::read(&cluster).await?;
     let health = state.health();
-    let page = Page { status: &state.status, health: &health, groups: &state.groups };
+    // Only durable sets have sources. Coordinators of earlier releases keep no reports.
+    let mut watermarks =
+        if state.groups.is_empty() { Vec::new() } else { connector::reports(&cluster).await.unwrap_or_default() };
+    watermarks.retain(|it| it.watermark_ms.is_some());
+    let page = Page { status: &state.status, health: &health, groups: &state.groups, watermarks: &watermarks };
     out::print(app.global.output, &page, |Page { status: s, .. }| {
         let shards = format!(
             "{} resident ({} in effect{}), {} pending, {} releasing",
@@ -63,6 +73,7 @@ async fn print(app: &App) -> CtlResult<Health> {
             lines
                 .extend(finished.map(|last| ("recovery", format!("group {name}: {}", groups::recovery(last, now_ms)))));
         }
+        lines.extend(watermarks.iter().filter_map(connector::watermark).map(|line| ("watermark", line)));
         lines.extend(health.problems.iter().skip(1).map(|problem| ("problem", problem.clone())));
         lines.extend(health.warnings.iter().map(|warning| ("warning", warning.clone())));
         out::properties(&lines)

@@ -1,5 +1,6 @@
 //! The manifest of a connector. `docs/develop/connectors.md` describes its fields.
 
+mod event_time;
 mod kafka;
 mod schemas;
 
@@ -15,6 +16,7 @@ use ringfleet_records::schemas::Language;
 use serde::de::{Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 
+pub(crate) use self::event_time::EventTime;
 use self::kafka::check_topic;
 #[cfg_attr(not(feature = "kafka"), allow(unused_imports))]
 pub(crate) use self::kafka::{Kafka, OAuth, Protocol};
@@ -85,6 +87,7 @@ pub(crate) struct Source {
     pub partitions: Option<BTreeSet<u16>>,
     pub threads: Option<NonZeroUsize>,
     pub accept: Option<String>,
+    pub event_time: Option<EventTime>,
     #[serde(default)]
     pub start: Start,
     #[serde(default)]
@@ -299,7 +302,7 @@ impl Source {
         if self.partitions.as_ref().is_some_and(BTreeSet::is_empty) {
             return Err("partitions: the list is empty; leave it out to read all".to_owned());
         }
-        Ok(())
+        self.event_time.as_ref().map_or(Ok(()), |it| it.check(self))
     }
 }
 

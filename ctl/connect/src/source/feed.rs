@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,14 +18,14 @@ use crate::failure::{Failure, Outcome};
 use crate::run::Context;
 
 /// How often the durable positions are looked at. Keys are named again after it, well within the client's 10 s.
-const LOOK: Duration = Duration::from_millis(250);
+pub(super) const LOOK: Duration = Duration::from_millis(250);
 /// A cluster that acknowledges nothing for this long shows as backpressure, even if the window has room.
 const STALL_AFTER: Duration = Duration::from_secs(2);
 /// Rows that are named and sent at a time. A record of Arrow may have many more.
 const CHUNK_ROWS: usize = 4096;
 
 pub(super) struct Feed<'a> {
-    context: &'a Context<'a>,
+    pub context: &'a Context<'a>,
     producer: &'a mut Producer,
     history: &'a mut History,
     kind: u16,
@@ -72,22 +73,36 @@ impl<'a> Feed<'a> {
                 received = context.env.timeout(LOOK, batches.recv()) => received,
             };
             match received {
-                Ok(Some(Ok(batch))) => self.pass(batch).await?,
+                Ok(Some(Ok(mut batch))) => {
+                    self.begin(&mut batch).await?;
+                    self.send_rows(&batch, 0..batch.rows.len()).await?;
+                    self.end(&batch)?;
+                }
                 Ok(Some(Err(failure))) => break Err(failure),
                 Ok(None) => break Err(Failure::Fatal("no thread reads Kafka".to_owned()).into()),
                 Err(_) => {}
             }
             self.look()?;
         };
-        let _ = context.env.timeout(context.options.timeout, self.producer.flush()).await;
+        self.finish().await;
         ended
     }
 
-    async fn pass(&mut self, mut batch: Batch) -> Outcome {
-        self.history.raise(self.context, &batch).await?;
-        self.bury(std::mem::take(&mut batch.letters)).await?;
-        let texts: Vec<&str> = batch.rows.texts().collect();
-        let rows = batch.rows.iter().zip(&batch.origins);
+    /// What was sent need not be read again. If this fails, it is.
+    pub(super) async fn finish(self) {
+        let _ = self.context.env.timeout(self.context.options.timeout, self.producer.flush()).await;
+    }
+
+    /// Stores what must precede the rows of a batch.
+    pub(super) async fn begin(&mut self, batch: &mut Batch) -> Outcome {
+        self.history.raise(self.context, batch).await?;
+        self.bury(std::mem::take(&mut batch.letters)).await
+    }
+
+    pub(super) async fn send_rows(&mut self, batch: &Batch, range: Range<usize>) -> Outcome {
+        let texts = Vec::from_iter(range.clone().map_while(|at| batch.rows.text(at)));
+        let origins = &batch.origins[range.clone()];
+        let rows = range.map(|at| batch.rows.row(at)).zip(origins);
         let records =
             Vec::from_iter(rows.map(|((key, payload), origin)| Record::new(origin.1, key, self.kind, payload)));
         let mut first = 0;
@@ -96,7 +111,7 @@ impl<'a> Feed<'a> {
             // The rows before a refused key go first, so that the position never passes an unsent row.
             match self.name(texts.get(first..end).unwrap_or_default()).await? {
                 Some((0, error)) => {
-                    let (partition, position) = batch.origins[first];
+                    let (partition, position) = origins[first];
                     self.bury(vec![Letter { partition, offset: position::offset(position), error, record: None }])
                         .await?;
                     first += 1;
@@ -105,9 +120,25 @@ impl<'a> Feed<'a> {
                 Some((named, _)) => end = first + named,
                 None => {}
             }
-            first += self.send(&batch.origins[first..end], &records[first..end]).await?;
+            first += self.send(&origins[first..end], &records[first..end]).await?;
             self.look()?;
         }
+        Ok(())
+    }
+
+    pub(super) async fn send_watermark(&mut self, kind: Option<u16>, time_ms: u64) -> Outcome {
+        let Context { env, monitor, .. } = self.context;
+        loop {
+            let sending = env.timeout(LOOK, self.producer.send_watermark(kind, time_ms));
+            if let Ok(sent) = monitor.blocked_on("the cluster", sending).await {
+                return Ok(sent?);
+            }
+            self.look()?;
+        }
+    }
+
+    /// Moves the positions behind a batch whose rows have been dealt with.
+    pub(super) fn end(&mut self, batch: &Batch) -> Outcome {
         for (&partition, &next) in &batch.next {
             self.producer.advance(partition, position::of(next, 0))?;
             self.deliveries.reach(partition, position::of(next, 0));
@@ -163,7 +194,7 @@ impl<'a> Feed<'a> {
     }
 
     /// Publishes the producer's progress, and fails if it has to rewind.
-    fn look(&mut self) -> Outcome {
+    pub(super) fn look(&mut self) -> Outcome {
         let now = self.context.env.now();
         if now - self.looked < LOOK {
             return Ok(());
@@ -173,6 +204,7 @@ impl<'a> Feed<'a> {
         for (&partition, offset) in self.durable.borrow_mut().iter_mut() {
             *offset = self.producer.durable_position(partition).map_or(0, position::offset).max(*offset);
         }
+        self.context.monitor.set_watermark(self.producer.durable_watermark());
         let counters = self.producer.counters();
         self.context.monitor.delivered.add(self.deliveries.take_new(counters.outstanding()));
         if counters.acked != self.acked.0 || counters.outstanding() == 0 {

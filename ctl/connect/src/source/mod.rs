@@ -12,6 +12,7 @@ mod decode;
 mod deliveries;
 mod feed;
 mod history;
+mod paced;
 mod position;
 mod probe;
 mod reader;
@@ -35,6 +36,7 @@ use self::decode::Decoder;
 use self::deliveries::Deliveries;
 use self::feed::Feed;
 use self::history::History;
+use self::paced::{Paced, Timing};
 use self::probe::Probe;
 use self::reader::Stop;
 use crate::failure::{Failure, Outcome};
@@ -78,7 +80,11 @@ async fn attempt(context: &Context<'_>, spec: &Source, kept: &mut Kept) -> Outco
     let set = set.map_err(|error| Failure::Transient(error.to_string()))?;
     let (kind, layout) = set.handled(&spec.message).map_err(|error| Failure::Fatal(error.to_string()))?;
     let cores = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get).min(THREADS_DEFAULT_MAX);
-    let threads = spec.threads.map_or_else(cores, NonZeroUsize::get).min(survey.extents.len());
+    let partitions = survey.extents.len();
+    let (timing, threads) = match &spec.event_time {
+        Some(it) => (Some(Timing::new(context, (it, &settings), (&set, &layout), partitions).await?), partitions),
+        None => (None, spec.threads.map_or_else(cores, NonZeroUsize::get).min(partitions)),
+    };
     let (questions, asked) = mpsc::unbounded_channel();
     let decoders = (0..threads).map(|_| Decoder::new(spec, &layout, set.keys(spec.key_form), &questions));
     let decoders = decoders.collect::<Outcome<_>>()?;
@@ -87,18 +93,29 @@ async fn attempt(context: &Context<'_>, spec: &Source, kept: &mut Kept) -> Outco
     let mut history = History::open(context, spec, producer, survey.identity).await?;
     let resumed = resume::resume(context, spec, (producer, &mut history), &survey).await?;
     probe.expect(survey.identity);
-    let batches = reader::start((&settings, &probe), decoders, &resumed, dead_letters.is_some())?;
+    let queues = if timing.is_some() { threads } else { 1 };
+    let mut readers = reader::start((&settings, &probe), (decoders, queues), &resumed, dead_letters.is_some())?;
     // After a failure, it has to last until the next look.
     if !context.monitor.is_failing() {
         context.monitor.works();
     }
     let starts = resumed.iter().map(|(partition, resume)| (*partition, resume.offset.unwrap_or(0))).collect();
     kept.deliveries.start(producer.set(), &starts);
-    let durable = RefCell::new(starts);
+    let (durable, ends) = (RefCell::new(starts), RefCell::default());
+    let paced = timing.map(|timing| {
+        let readers = std::mem::take(&mut readers);
+        Paced::new((context, spec), (timing, producer.resumed()), (&survey, &resumed, readers), &ends)
+    });
     let feed = Feed::new(context, (producer, &mut history), kind, dead_letters, &durable, &mut kept.deliveries);
+    let feeding = async {
+        match paced {
+            Some(paced) => paced.run(feed).await,
+            None => feed.run(readers.remove(0)).await,
+        }
+    };
     let fed = tokio::select! {
-        fed = feed.run(batches) => fed,
-        failure = watch::watch(context, &probe, survey, &durable) => Err(failure.into()),
+        fed = feeding => fed,
+        failure = watch::watch(context, &probe, survey, (&durable, &ends)) => Err(failure.into()),
         failure = kept.schemas.answer(context.env, registry, asked) => Err(failure.into()),
     };
     match fed {

@@ -88,15 +88,16 @@ struct Reader {
     markers_passed: Instant,
 }
 
-/// Reads with a thread for each decoder, until the receiver is dropped. A thread's failure comes after its records before it.
+/// Reads with a thread for each decoder, into one queue or one each, until that is dropped. A thread's failure comes after its records before it.
 pub(super) fn start(
     (settings, probe): (&Arc<Settings>, &Arc<Probe>),
-    decoders: Vec<Decoder>,
+    (decoders, queues): (Vec<Decoder>, usize),
     resumed: &BTreeMap<u32, Resume>,
     has_dead_letters: bool,
-) -> Outcome<Batches> {
-    let ((queue, batches), threads) = (mpsc::channel(QUEUED_BATCHES_MAX), decoders.len());
-    for (number, decoder) in decoders.into_iter().enumerate() {
+) -> Outcome<Vec<Batches>> {
+    let (threads, each) = (decoders.len(), QUEUED_BATCHES_MAX.div_ceil(queues));
+    let (queues, batches): (Vec<_>, Vec<_>) = (0..queues).map(|_| mpsc::channel(each)).unzip();
+    for ((number, decoder), queue) in decoders.into_iter().enumerate().zip(queues.iter().cycle()) {
         let resumed = BTreeMap::from_iter(resumed.iter().skip(number).step_by(threads).map(|(at, it)| (*at, *it)));
         let next = resumed.iter().filter_map(|(partition, it)| Some((*partition, it.offset?))).collect();
         let (consumer, markers_passed, queue) = (settings.reader(threads)?, settings.env.now(), queue.clone());

@@ -16,12 +16,12 @@ const RECONNECT_AFTER: Duration = Duration::from_secs(30);
 /// A transaction that holds a partition back for so long is named in the status.
 const HELD_AFTER: Duration = Duration::from_secs(10);
 
-/// Runs until the attempt has to end. `durable` has each partition's offset.
+/// Runs until the attempt has to end. `durable` has each partition's offset, and `ends` gets the ends that are known for sure.
 pub(super) async fn watch(
     context: &Context<'_>,
     probe: &Arc<Probe>,
     first: Survey,
-    durable: &RefCell<BTreeMap<u32, i64>>,
+    (durable, ends): (&RefCell<BTreeMap<u32, i64>>, &RefCell<BTreeMap<u32, i64>>),
 ) -> Failure {
     let Context { env, monitor, .. } = context;
     let (identity, mut news, mut answered) = (first.identity, Some(first), env.now());
@@ -30,6 +30,8 @@ pub(super) async fn watch(
     let mut committed = BTreeMap::new();
     loop {
         let (offsets, now) = (durable.borrow().clone(), env.now());
+        let extents = news.iter().flat_map(|survey| &survey.extents);
+        ends.replace(extents.filter_map(|(partition, extent)| Some((*partition, (*extent)?.end))).collect());
         if let Some(survey) = news.take() {
             // The next attempt says what to do.
             if let Some(change) = survey.identity.change_from(identity) {
@@ -56,7 +58,13 @@ pub(super) async fn watch(
             format!("an open transaction holds back partition {partition} from offset {stable}")
         }));
         env.sleep(TICK).await;
-        match probe.look(context).await {
+        // They go stale if Kafka is slow to answer.
+        let mut looking = std::pin::pin!(probe.look(context));
+        let soon = env.timeout(TICK, &mut looking).await;
+        if soon.is_err() {
+            ends.borrow_mut().clear();
+        }
+        match if let Ok(looked) = soon { looked } else { looking.await } {
             Ok(survey) => {
                 survey
                     .outage()

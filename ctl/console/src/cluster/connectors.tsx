@@ -6,6 +6,8 @@ import { Badge, Card, Problem } from "../ui/parts";
 import { type Column, figure, Table } from "../ui/table";
 import type { Connector } from "./types";
 
+const DATE_MS_MAX = 8.64e15;
+
 const TONES: Record<string, "good" | "warn" | "plain" | undefined> = {
   running: "good",
   starting: "warn",
@@ -22,6 +24,16 @@ const COLUMNS: Column<Connector>[] = [
   { title: "Route", value: (it) => it.route },
 ];
 
+const EVENT_TIME: Column<Connector>[] = [
+  {
+    title: "Watermark",
+    value: (it) => it.watermark_ms ?? 0,
+    show: (it) => (it.watermark_ms === null ? "–" : new Date(Math.min(Number(it.watermark_ms), DATE_MS_MAX)).toISOString()),
+  },
+  figure("Behind, s", (it) => (it.watermark_lag_ms === null ? null : Math.round(Number(it.watermark_lag_ms) / 1000))),
+  figure("Late rows", (it) => it.late),
+];
+
 export function ConnectorsPage(): VNode {
   const { data, error } = useGet<Connector[]>("/console/cluster/connectors", POLL_MS);
   return (
@@ -30,7 +42,7 @@ export function ConnectorsPage(): VNode {
       {data && (
         <Table
           name="connectors"
-          columns={COLUMNS}
+          columns={data.some((it) => it.watermark_ms !== null) ? [...COLUMNS, ...EVENT_TIME] : COLUMNS}
           rows={data}
           pageRows={20}
           empty="No connector has reported in the last hour. Start one with: ringfleet connector run -f FILE"

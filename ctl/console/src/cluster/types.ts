@@ -148,5 +148,8 @@ export interface Connector {
   lag: number | null;
   delivered: number;
   dead_letters: number;
+  watermark_ms: number | bigint | null;
+  watermark_lag_ms: number | bigint | null;
+  late: number;
   age_ms: number;
 }

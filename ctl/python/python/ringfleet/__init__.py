@@ -6,7 +6,7 @@ with ringfleet.connect() as cluster:
 """
 
 from . import aio, testing
-from ._actors import Model, ReplyTo, SharedTable, Topic, actor, message, record
+from ._actors import Model, ReplyTo, SharedTable, Topic, Watermark, actor, message, record
 from ._blocking import Connection, Subscription, TopicReader, connect
 from ._compiler.package import build
 from ._ctx import Ctx
@@ -23,15 +23,19 @@ from ._errors import (
     StreamError,
     UnknownOutcomeError,
 )
+from ._event_time import EventTime
 from ._fields import Bounded, Fixed, Max, Min, Sum, f32, f64, i8, i16, i32, i64, u8, u16, u32, u64
+from ._history import backfill
 from ._local import LocalCluster
 from ._native import __version__
 from ._scorer import Scorer
+from ._summaries import Alarm, Decay, Distinct, Last, Map, Quantiles, Sliding, Top, Tumbling
 from ._tables import TableInfo, TableSwitch, TableVersion
 from ._types import ArrowStream, Gap, Published, Record, Reply, State, Table
 
 __all__ = [
     "ActorError",
+    "Alarm",
     "ArrowStream",
     "Bounded",
     "BusyError",
@@ -39,23 +43,30 @@ __all__ = [
     "ConfigError",
     "Connection",
     "Ctx",
+    "Decay",
+    "Distinct",
     "Error",
+    "EventTime",
     "ExpiredError",
     "FencedError",
     "Fixed",
     "Gap",
     "InvalidError",
+    "Last",
     "LocalCluster",
+    "Map",
     "Max",
     "Min",
     "Model",
     "Published",
+    "Quantiles",
     "Record",
     "RefusedError",
     "Reply",
     "ReplyTo",
     "Scorer",
     "SharedTable",
+    "Sliding",
     "State",
     "StreamError",
     "Subscription",
@@ -64,12 +75,16 @@ __all__ = [
     "TableInfo",
     "TableSwitch",
     "TableVersion",
+    "Top",
     "Topic",
     "TopicReader",
+    "Tumbling",
     "UnknownOutcomeError",
+    "Watermark",
     "__version__",
     "actor",
     "aio",
+    "backfill",
     "build",
     "connect",
     "f32",

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 from . import _checks, _sources
 from ._errors import InvalidError
 from ._fields import u16, u64
-from ._layouts import Declaration, declaration, record_type
+from ._layouts import Declaration, declaration, record_type, summary_of
 
 if TYPE_CHECKING:
     from typing_extensions import dataclass_transform
@@ -47,7 +47,7 @@ def _declare(cls: type[_T], kind: Literal["record", "message", "actor"], frame: 
         if "ClassVar" in str(annotation):
             continue
         default = vars(cls).get(name, dataclasses.MISSING)
-        if isinstance(default, list) or declaration(type(default)):
+        if isinstance(default, list) or declaration(type(default)) or summary_of(default):
             setattr(cls, name, dataclasses.field(default_factory=functools.partial(_checks.unshared, default)))
         elif default is dataclasses.MISSING and kind == "actor":
             setattr(cls, name, dataclasses.field(default_factory=functools.partial(_zero_of, cls, name)))
@@ -126,6 +126,13 @@ class ReplyTo:
 
     key: u64 = 0
     set: u16 = 0
+
+
+@message
+class Watermark:
+    """What a source with event time broadcasts: it has sent every row before this time."""
+
+    time_ms: int
 
 
 @dataclass(frozen=True)

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from datetime import datetime
 from os import PathLike
 from typing import Any, TypeVar, final, overload
 
-from . import _native
+from . import _history, _native
 from ._actors import Topic, set_name
 from ._compiler.package import build
 from ._convert import arrow_stream, column_names
 from ._deploy import Deployment, SetSettings, change_options, in_python_terms
 from ._errors import RefusedError
+from ._event_time import EventTime, Timing, rows_sent
 from ._models import ModelOptions, Unpack, import_options
 from ._objects import message_name, named, reply_class, topic_name
+from ._progress import metered
+from ._sql import Parameters, Query
 from ._tables import (
     Activation,
     TableInfo,
@@ -165,12 +169,56 @@ class Connection:
         return TopicReader(*self._native.read_topic(topic_name(topic), name, str(start)).wait())
 
     def tell_table(
-        self, set: str | type, message: str | type, table: ArrowStream, *, key: str = "key", key_form: KeyForm = "auto"
+        self,
+        set: str | type,
+        message: str | type,
+        table: ArrowStream,
+        *,
+        key: str = "key",
+        key_form: KeyForm = "auto",
+        time: str | EventTime | None = None,
     ) -> int:
-        """Sends one message per row to the actor in column `key`, flushes, and returns the number of rows."""
+        """Sends one message per row to the actor in column `key`, flushes, and returns the number of rows sent.
+
+        With a `time`, actors get watermarks, and late rows are not sent.
+        """
         set, message, names = set_name(set), message_name(message), column_names(table)
         used = None if names is None else self._native.used_columns(set, message, names, key).wait()
-        return self._native.tell_table(set, message, arrow_stream(table, used), key, key_form).wait()
+        timing = None if time is None else Timing(time)
+        telling = self._native.tell_table(set, message, arrow_stream(table, used), key, key_form, timing)
+        return rows_sent(timing, *telling.wait())
+
+    def warm(
+        self,
+        set: str | type,
+        history: _history.History,
+        *,
+        time: str | EventTime,
+        until: datetime | int | None = None,
+        key: str = "key",
+        key_form: KeyForm = "auto",
+        memory_mib: float = 32,
+        progress: bool | None = None,
+    ) -> int:
+        """Gives a durable set the history of a backfill, in the order of its times and exactly once. Returns the events.
+
+        It leaves out those from `until` on, which is where a Kafka source with `after_warm` takes over.
+        """
+        set, options = set_name(set), _history.options(key, key_form, time, until, memory_mib)
+        inputs = _history.inputs(
+            history, lambda message, names: self._native.used_columns(set, message, names, key).wait()
+        )
+        with metered(progress) as meter:
+            return self._native.warm(set, inputs, options, meter).wait()
+
+    def sql(self, select: str, parameters: Parameters = None, *, tables: Mapping[str, object] | None = None) -> Table:
+        """Runs a SELECT of DuckDB, in which each set is a table of its exported state. `tables` are your own, to join.
+
+        Each shard is read at one moment, and different shards at different ones. It needs the extra `ringfleet[sql]`.
+        """
+        query = Query(select, tables)
+        exports = {name: self.export(name) for name in query.sets}
+        return query.run(exports, parameters)
 
     def export(self, set: str | type) -> Table:
         """Flushes, then returns the state of every active actor."""

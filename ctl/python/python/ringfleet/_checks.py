@@ -21,10 +21,12 @@ from ._layouts import (
     Layout,
     ListType,
     RecordType,
+    SummaryType,
     TextType,
     declaration,
     describe,
     record_type,
+    summary_of,
 )
 
 
@@ -37,7 +39,7 @@ def checked(ty: Layout, value: Any, label: str) -> Any:
             return number
         case FloatType() if hasattr(value, "__float__"):
             return _single(float(value), label) if ty == F32 else float(value)
-        case EnumType() | RecordType() if type(value) is ty.cls:
+        case EnumType() | RecordType() if type(value) is ty.cls and summary_of(value) in (None, ty):
             return value
         case TextType() if isinstance(value, str):
             text = str.__str__(value)
@@ -132,6 +134,8 @@ def unshared(value: Any) -> Any:
     """A deep copy in which no object stands twice, as bytes would give it."""
     if isinstance(value, list):
         return [unshared(item) for item in value]
+    if summary_of(value):
+        return copy.copy(value)
     if declaration(type(value)):
         value = copy.copy(value)
         for name in record_type(type(value)).fields:
@@ -183,6 +187,10 @@ def to_fields(value: Any) -> Any:
 
 def from_fields(ty: Layout, value: Any) -> Any:
     """The inverse of `to_fields`."""
+    if isinstance(ty, SummaryType):
+        raise TypeError(
+            f"clients get only the results of a {ty.cls.__name__}; read them as fields, such as `state['name.count']`"
+        )
     if isinstance(ty, EnumType) and isinstance(value, str):
         return ty.cls[value]
     if isinstance(ty, ListType) and isinstance(value, dict):

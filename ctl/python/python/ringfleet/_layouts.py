@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import json
 import struct
 import sys
 import typing
@@ -12,6 +13,7 @@ from dataclasses import dataclass, field
 from functools import cache, cached_property
 from typing import Annotated, Any, TypeAlias
 
+from . import _native
 from ._errors import InvalidError
 from ._fields import Capacity, Merge, Width
 from ._sources import Source
@@ -118,6 +120,35 @@ class RecordType:
         return sum(size(ty) for _, ty in self.slots[: self.positions[name]])
 
 
+@dataclass(frozen=True, eq=False)
+class SummaryType(RecordType):
+    """A window or sketch. Its one field has its state, and its settings for a name."""
+
+    @property
+    def name(self) -> str:
+        return next(iter(self.fields))
+
+
+@cache
+def summary_type(cls: type, name: str) -> SummaryType:
+    kind, length, *_ = name.split("_")
+    fields: dict[str, Layout] = {}
+    for field_name, number, is_array in library()["summaries"][kind]["fields"]:
+        ty = INTS.get(number.upper()) or F64
+        fields[field_name] = ListType(ty, int(length), is_fixed=True) if is_array else ty
+    return SummaryType(cls, {name: RecordType(type(f"{cls.__name__}State", (), {}), fields, {})}, {})
+
+
+@cache
+def library() -> Any:
+    return json.loads(_native.library())
+
+
+def summary_of(value: object) -> SummaryType | None:
+    found = getattr(value, "_type", None)
+    return found if isinstance(found, SummaryType) else None
+
+
 Layout: TypeAlias = BoolType | IntType | FloatType | EnumType | TextType | ListType | RecordType
 
 BOOL, F32, F64 = BoolType(), FloatType(32), FloatType(64)
@@ -177,7 +208,7 @@ def within(ty: Layout) -> Iterator[Layout]:
     yield ty
     if isinstance(ty, ListType):
         yield from within(ty.element)
-    elif isinstance(ty, RecordType):
+    elif type(ty) is RecordType:
         for part in ty.fields.values():
             yield from within(part)
 
@@ -198,6 +229,8 @@ def encode(ty: Layout, value: Any) -> bytes:
         case ListType():
             head = b"" if ty.is_fixed else len(value).to_bytes(_head(ty), "little")
             return (head + b"".join(encode(ty.element, item) for item in value)).ljust(size(ty), b"\0")
+        case SummaryType():
+            return bytes(value._state)
         case RecordType():
             return b"".join(encode(it, getattr(value, name)) if name else bytes(size(it)) for name, it in ty.slots)
     return bytes([value])
@@ -260,7 +293,8 @@ def record_type(cls: type) -> RecordType:
             names = {**(declaration(base) or declared).names, **_class_constants(base)}
             try:
                 annotation = evaluate(it.type, module, names)
-                fields[it.name] = layout_of(annotation, module, names)
+                summary = _summary(it, annotation, declared)
+                fields[it.name] = summary or layout_of(annotation, module, names)
             except FieldError as error:
                 raise error if error.owner else FieldError(error.cause, base, it.name) from None
             for mark in _marks(annotation):
@@ -270,6 +304,21 @@ def record_type(cls: type) -> RecordType:
         declared.is_resolving = False
     declared.layout = RecordType(cls, fields, merges)
     return declared.layout
+
+
+def _is_summary(annotation: object) -> bool:
+    return isinstance(annotation, type) and annotation.__module__ == f"{__package__}._summaries"
+
+
+def _summary(it: dataclasses.Field[Any], annotation: object, declared: Declaration) -> SummaryType | None:
+    if not _is_summary(annotation):
+        return None
+    if declared.kind == "message":
+        raise FieldError("a window or sketch belongs in a state; send its results")
+    # `_declare` makes the factory of a default that is written out.
+    written = getattr(it.default_factory, "args", [None])[0]
+    found = summary_of(written)
+    return found if found and found.cls is annotation else None
 
 
 def _declares(base: type, it: dataclasses.Field[Any]) -> bool:
@@ -299,6 +348,11 @@ def layout_of(annotation: object, module: dict[str, Any], names: dict[str, Any])
     for plain, ty in ((bool, BOOL), (int, I64), (float, F64)):
         if base is plain:
             return ty
+    if _is_summary(base):
+        example = (
+            "rf.Alarm = rf.Alarm()" if base.__name__ == "Alarm" else f"rf.{base.__name__} = rf.{base.__name__}(...)"
+        )
+        raise FieldError(f"it needs a field of its own, with its settings; write `name: {example}`")
     if base is str:
         raise FieldError("a string needs a capacity; write rf.Bounded[str, 32]")
     if list in (base, typing.get_origin(base)):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
 import subprocess
 import tempfile
 import weakref
@@ -56,6 +57,7 @@ class LocalCluster:
     """Starts a coordinator and nodes as processes, in a temporary folder. The command line's contexts are left alone.
 
     `devices` is as in `ringfleet dev up`. `binary` is a build with your own actor types; by default it is the wheel's.
+    A node that is lost is replaced after `lease_ms`. The default lets it outlast a machine that is busy with training.
     """
 
     def __init__(
@@ -65,6 +67,7 @@ class LocalCluster:
         workers: int = 2,
         devices: str = "auto",
         binary: str | os.PathLike[str] | None = None,
+        lease_ms: int = 30_000,
     ) -> None:
         self._binary = _find_binary(binary)
         self._environment = {name: value for name, value in os.environ.items() if name != "RINGFLEET_CONTEXT"}
@@ -81,10 +84,9 @@ class LocalCluster:
             start_new_session=True,
         )
         self._stop = weakref.finalize(self, _stop, janitor, os.getpid())
-        # The long lease lets a node outlast a machine that is busy with training.
         shape = ["--coordinators=1", f"--nodes={nodes}", f"--workers={workers}", f"--devices={devices}"]
         try:
-            self.run("dev", "up", f"--dir={folder / 'dev'}", "--lease-ms=30000", *shape)
+            self.run("dev", "up", f"--dir={folder / 'dev'}", f"--lease-ms={lease_ms}", *shape)
         except BaseException:
             self._stop()
             raise
@@ -105,6 +107,14 @@ class LocalCluster:
         """Creates or updates an actor set from the `spec` of its manifest, and waits until it runs."""
         manifest = {"apiVersion": "ringfleet.io/v1alpha1", "kind": "ActorSet", "metadata": {"name": name}}
         self.run("apply", "-f", "-", input=json.dumps({**manifest, "spec": dict(spec)}))
+
+    def kill(self, process: str) -> None:
+        """Ends a process such as `n2` by SIGKILL, to try a failure. It is not started again."""
+        processes = json.loads(self.run("-o", "json", "dev", "status", f"--dir={self.config.parent / 'dev'}"))
+        pid = next((it["pid"] for it in processes if it["name"] == process), None)
+        if not pid:
+            raise InvalidError(f"no process `{process}` runs; there are {', '.join(it['name'] for it in processes)}")
+        os.kill(pid, signal.SIGKILL)
 
     def connect(self, *, timeout: float = 60.0) -> Connection:
         """Connects as the operator. The connection is closed with the cluster."""

@@ -139,10 +139,16 @@ class State:
         return as_object(cls, self.fields)
 
 
-class Table:
-    """Exported state in Arrow format: the column `key`, then one column per field."""
+class _Batches(Protocol):
+    def __len__(self) -> int: ...
+    def columns(self) -> list[str]: ...
+    def stream(self) -> object: ...
 
-    def __init__(self, batches: _native.Batches) -> None:
+
+class Table:
+    """Rows in Arrow format. Exported state has the column `key`, then one column per field."""
+
+    def __init__(self, batches: _Batches) -> None:
         self._batches = batches
 
     def __len__(self) -> int:

@@ -55,7 +55,7 @@ impl BatchBuilder {
 
     /// Adds a row. A text key without a `name` spells its hash. Bytes after the last field are ignored.
     pub fn push(&mut self, key: u64, name: Option<&str>, bytes: &[u8]) -> Result<(), MessageError> {
-        self.layout.check(bytes.len())?;
+        let bytes = &self.layout.readable(bytes)?;
         self.keys.push(key);
         if let Some(texts) = &mut self.texts {
             texts.append_value(name.map_or_else(|| TextKey::unnamed(key).text, Cow::Borrowed));

@@ -3,21 +3,20 @@
 use crate::FieldType;
 use crate::plain::is_zero;
 
-/// The checks of one type, each at its offset. Most types have none.
+const WORD: usize = size_of::<u64>();
+
+/// The checks of one type. They run for every message, so `bool`s and padding are tested a word at a time.
 #[derive(Clone, Debug, Default)]
-pub struct Validity(Vec<(usize, Check)>);
+pub struct Validity {
+    /// Offsets of words, each with the bits that must be zero. The last may reach beyond the type.
+    words: Vec<(usize, u64)>,
+    others: Vec<(usize, Check)>,
+}
 
 #[derive(Clone, Debug)]
 enum Check {
-    Bool,
-    /// The bytes of an enum, and its numbers.
+    /// The bytes of an enum, and its numbers in ascending order.
     Variant(usize, Vec<u32>),
-    Zeroes(usize),
-    Each {
-        len: usize,
-        stride: usize,
-        each: Validity,
-    },
     Length(usize),
     /// The elements beyond the length are zero.
     Unused {
@@ -26,6 +25,69 @@ enum Check {
         stride: usize,
     },
     Text,
+}
+
+struct Builder {
+    is_strict: bool,
+    /// For each byte, the bits that must be zero.
+    forbidden: Vec<u8>,
+    others: Vec<(usize, Check)>,
+}
+
+impl Builder {
+    fn add(&mut self, at: usize, ty: &FieldType) {
+        match *ty {
+            FieldType::Bool => self.forbidden[at] = !1,
+            FieldType::Enum(_, number, variants) => {
+                let mut numbers = Vec::from_iter(variants.iter().map(|it| it.value));
+                numbers.sort_unstable();
+                self.others.push((at, Check::Variant(number.bytes(), numbers)));
+            }
+            FieldType::Array(element, len) => self.add_each(at, element, len),
+            FieldType::String(capacity) => {
+                self.others.push((at, Check::Length(capacity)));
+                let strict = [Check::Unused { capacity, head: 2, stride: 1 }, Check::Text];
+                self.others.extend(strict.into_iter().filter(|_| self.is_strict).map(|check| (at, check)));
+            }
+            FieldType::Vector(element, capacity) => {
+                let (head, stride) = (element.vector_head(), element.bytes());
+                self.others.push((at, Check::Length(capacity)));
+                self.add_zeroes(at + 2, at + head);
+                self.others.extend(self.is_strict.then_some((at, Check::Unused { capacity, head, stride })));
+                self.add_each(at + head, element, capacity);
+            }
+            FieldType::Struct(_, fields) => {
+                let mut end = at;
+                for field in fields {
+                    self.add_zeroes(end, at + field.offset);
+                    self.add(at + field.offset, &field.ty);
+                    end = at + field.offset + field.ty.bytes();
+                }
+                self.add_zeroes(end, at + ty.bytes());
+            }
+            _ => {}
+        }
+    }
+
+    fn add_zeroes(&mut self, from: usize, to: usize) {
+        if self.is_strict && from < to {
+            self.forbidden[from..to].fill(!0);
+        }
+    }
+
+    fn add_each(&mut self, at: usize, element: &FieldType, len: usize) {
+        let stride = element.bytes();
+        (0..if stride == 0 { 0 } else { len }).for_each(|index| self.add(at + index * stride, element));
+    }
+}
+
+/// Little-endian, with zeroes beyond the end.
+#[inline]
+fn word(bytes: &[u8]) -> u64 {
+    match bytes.first_chunk() {
+        Some(whole) => u64::from_le_bytes(*whole),
+        None => bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+    }
 }
 
 impl Validity {
@@ -42,50 +104,10 @@ impl Validity {
     }
 
     fn of(ty: &FieldType, is_strict: bool) -> Self {
-        let mut validity = Self::default();
-        validity.add(0, ty, is_strict);
-        validity
-    }
-
-    fn add(&mut self, at: usize, ty: &FieldType, is_strict: bool) {
-        match *ty {
-            FieldType::Bool => self.0.push((at, Check::Bool)),
-            FieldType::Enum(_, number, variants) => {
-                self.0.push((at, Check::Variant(number.bytes(), variants.iter().map(|it| it.value).collect())));
-            }
-            FieldType::Array(element, len) => self.add_each(at, element, len, is_strict),
-            FieldType::String(capacity) => {
-                self.0.push((at, Check::Length(capacity)));
-                let strict = [Check::Unused { capacity, head: 2, stride: 1 }, Check::Text];
-                self.0.extend(strict.into_iter().filter(|_| is_strict).map(|check| (at, check)));
-            }
-            FieldType::Vector(element, capacity) => {
-                let (head, stride) = (element.vector_head(), element.bytes());
-                self.0.push((at, Check::Length(capacity)));
-                self.add_zeroes(at + 2, at + head, is_strict);
-                self.0.extend(is_strict.then_some((at, Check::Unused { capacity, head, stride })));
-                self.add_each(at + head, element, capacity, is_strict);
-            }
-            FieldType::Struct(_, fields) => {
-                let mut end = at;
-                for field in fields {
-                    self.add_zeroes(end, at + field.offset, is_strict);
-                    self.add(at + field.offset, &field.ty, is_strict);
-                    end = at + field.offset + field.ty.bytes();
-                }
-                self.add_zeroes(end, at + ty.bytes(), is_strict);
-            }
-            _ => {}
-        }
-    }
-
-    fn add_zeroes(&mut self, from: usize, to: usize, is_strict: bool) {
-        self.0.extend((is_strict && from < to).then(|| (from, Check::Zeroes(to - from))));
-    }
-
-    fn add_each(&mut self, at: usize, element: &FieldType, len: usize, is_strict: bool) {
-        let each = Self::of(element, is_strict);
-        self.0.extend((!each.0.is_empty()).then(|| (at, Check::Each { len, stride: element.bytes(), each })));
+        let mut builder = Builder { is_strict, forbidden: vec![0; ty.bytes()], others: Vec::new() };
+        builder.add(0, ty);
+        let words = (0..).step_by(WORD).zip(builder.forbidden.chunks(WORD).map(word));
+        Self { words: words.filter(|(_, bits)| *bits != 0).collect(), others: builder.others }
     }
 
     /// # Panics
@@ -93,21 +115,21 @@ impl Validity {
     #[must_use]
     #[inline]
     pub fn holds_for(&self, bytes: &[u8]) -> bool {
-        self.0.iter().all(|(at, check)| check.holds_for(&bytes[*at..]))
+        self.words.iter().fold(0, |found, (at, bits)| found | word(&bytes[*at..]) & bits) == 0
+            && self.others.iter().all(|(at, check)| check.holds_for(&bytes[*at..]))
     }
 }
 
 impl Check {
     /// A length is checked before what depends on it.
+    #[inline]
     fn holds_for(&self, bytes: &[u8]) -> bool {
         let stored_len = || usize::from(u16::from_le_bytes([bytes[0], bytes[1]]));
         match self {
-            Self::Bool => bytes[0] < 2,
             Self::Variant(width, numbers) => {
-                numbers.contains(&bytes[..*width].iter().rev().fold(0, |number, byte| number << 8 | u32::from(*byte)))
+                let number = word(&bytes[..*width]) as u32;
+                numbers.get(number as usize) == Some(&number) || numbers.binary_search(&number).is_ok()
             }
-            Self::Zeroes(len) => is_zero(&bytes[..*len]),
-            Self::Each { len, stride, each } => (0..*len).all(|at| each.holds_for(&bytes[at * stride..])),
             Self::Length(capacity) => stored_len() <= *capacity,
             Self::Unused { capacity, head, stride } => {
                 is_zero(&bytes[head + stored_len() * stride..head + capacity * stride])

@@ -30,6 +30,7 @@ pub mod plan;
 pub mod results;
 pub mod seller;
 pub mod serial;
+pub mod v2;
 pub mod window;
 
 /// The manifests of this application.

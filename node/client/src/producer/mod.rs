@@ -12,6 +12,7 @@ pub(crate) mod feed;
 mod names;
 mod note;
 mod progress;
+mod watermarks;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,6 +27,8 @@ pub use self::error::ProducerError;
 use self::names::Claim;
 pub use self::names::{PartitionInfo, ProducerInfo};
 pub use self::note::Note;
+use self::watermarks::HISTORY;
+pub use self::watermarks::Resumed;
 use crate::client::Client;
 use crate::columns::{SORTED_MAX, encode};
 use crate::error::FailedTell;
@@ -131,7 +134,7 @@ impl Producer {
     /// The partitions that the set knew then, or that have been used since, in ascending order.
     #[must_use]
     pub fn partitions(&self) -> Vec<u32> {
-        self.partitions.keys().copied().collect()
+        self.partitions.range(..HISTORY).map(|(number, _)| *number).collect()
     }
 
     /// Everything below this position survives any crash, and no later resume position is lower.

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use super::feed::{Channel, Feed, last_recovery};
 use super::note::name_of_note;
 use super::progress::{self, Progress};
+use super::watermarks::{HISTORY, WATERMARKS};
 use super::{Producer, ProducerError};
 use crate::client::Client;
 use crate::error::TellError;
@@ -32,6 +33,10 @@ pub struct ProducerInfo {
     pub session: u32,
     /// Its partitions, ascending.
     pub partitions: Vec<PartitionInfo>,
+    /// The watermark that every shard has, if its source has event time.
+    pub watermark_ms: Option<u64>,
+    /// The end of the history that it has warmed the set with, once that is complete.
+    pub history_end_ms: Option<u64>,
 }
 
 /// How far one partition is applied. In a `snapshot` set, a crash may still undo some of that.
@@ -159,8 +164,16 @@ impl Client {
             let (session, route) = self.producer_session(set, "", limit).await?;
             let info = |(name, entries): (String, Vec<Entry>)| {
                 let newest = entries.iter().max_by_key(|entry| (entry.holder, entry.is_forgotten))?;
-                let partitions = partitions(&entries, route.shards.into());
-                (!newest.is_forgotten).then_some(ProducerInfo { name, session: newest.holder.session, partitions })
+                let (session, mut partitions) = (newest.holder.session, partitions(&entries, route.shards.into()));
+                let mut time = |number| partitions.pop_if(|it| it.partition == number)?.resume_position?.checked_sub(1);
+                let (watermark_ms, history_end_ms) = (time(WATERMARKS), time(HISTORY));
+                (!newest.is_forgotten).then_some(ProducerInfo {
+                    name,
+                    session,
+                    partitions,
+                    watermark_ms,
+                    history_end_ms,
+                })
             };
             let mut all: Vec<_> = list(&session).await?.into_iter().filter_map(info).collect();
             let notes: BTreeSet<String> = all.iter().map(|producer| name_of_note(&producer.name)).collect();

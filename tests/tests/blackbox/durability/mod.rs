@@ -4,6 +4,7 @@ mod backlog;
 mod bulk;
 mod commands;
 mod encryption;
+mod event_time;
 mod full_shards;
 mod kills;
 mod methods;

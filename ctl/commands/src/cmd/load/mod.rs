@@ -3,6 +3,7 @@
 //! A thread parses batches of rows into a short queue, and one session sends them in the file's order. The session's window
 //! and the queue bound the memory.
 
+mod paced;
 mod parse;
 mod resume;
 mod send;
@@ -16,6 +17,7 @@ use ringfleet_records::write::{self, Writer};
 use ringfleet_records::{Format, Keys, Layout};
 use serde::Serialize;
 
+use self::paced::{Paced, TimeArgs, Timing};
 use self::parse::{Batches, Source};
 use crate::actor_types::{self, KeyForm};
 use crate::app::App;
@@ -74,6 +76,8 @@ pub struct LoadArgs {
     /// With --dry-run: SET names an actor type of this binary, and no cluster is contacted.
     #[arg(long, requires = "dry_run")]
     linked: bool,
+    #[command(flatten)]
+    time: TimeArgs,
 }
 
 #[derive(Debug, Serialize)]
@@ -84,6 +88,9 @@ struct Loaded<'a> {
     /// Rows that the producer had loaded before.
     #[serde(skip_serializing_if = "Option::is_none")]
     earlier_rows: Option<u64>,
+    /// Those of `rows` that were not sent, because of their event time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    late_rows: Option<u64>,
     seconds: f64,
 }
 
@@ -112,25 +119,29 @@ async fn load(app: &App, args: &LoadArgs) -> CtlResult {
     let layout = Layout::of_message(&ty, message).loading(&Layout::of_state(&ty));
     let source = Source::new(args, &keys, &layout)?;
     let (env, kind, timeout) = (&app.env, message.kind, app.global.deadline);
-    let mut meter = Meter::start(env);
+    let timing = Timing::new(args, &ty, (&layout, keys.has_texts()))?;
+    let (timing, mut meter) = (timing.as_ref(), Meter::start(env));
     let (rows, earlier_rows) = if let Some(name) = &args.producer {
         let opened = cluster.client.producer(&args.set, name, timeout).await;
         let producer = opened.map_err(|error| explain(&format!("opening producer {name}"), &error))?;
         let start = |taken| Source::new(args, &keys, &layout)?.after(taken).start();
-        let load = resume::Resumable { env, args, name, producer, kind, timeout };
+        let load = resume::Resumable { env, args, name, producer, kind, timeout, timing };
         load.load(start, &mut meter).await.map(|(rows, earlier)| (rows, Some(earlier)))?
     } else {
         let session = open_session(&cluster).await?;
         let sender = send::Sender { env, session: &session, set: set.set_id(), kind, timeout };
-        (sender.send(source.start()?, args.skip, &mut meter).await?, None)
+        let batches = Paced::new(env, source.start()?, timing, None);
+        (sender.send(batches, timing.and_then(|it| it.kind), args.skip, &mut meter).await?, None)
     };
-    let loaded = Loaded { set: &args.set, message: &args.message, rows, earlier_rows, seconds: meter.seconds() };
+    let (late_rows, seconds) = (timing.map(|it| it.late_rows.get()), meter.seconds());
+    let loaded = Loaded { set: &args.set, message: &args.message, rows, earlier_rows, late_rows, seconds };
     drop(meter);
     out::print(app.global.output, &loaded, |loaded| {
         let earlier =
             earlier_rows.filter(|rows| *rows > 0).map(|rows| format!(", after {} before", count(rows, "row")));
         let (rows, earlier) = (count(loaded.rows, "row"), earlier.unwrap_or_default());
-        format!("loaded {rows} into {} in {:.1} s{earlier}\n", loaded.set, loaded.seconds)
+        let late = late_rows.filter(|rows| *rows > 0).map(|rows| format!("; not sent: {}", count(rows, "late row")));
+        format!("loaded {rows} into {} in {seconds:.1} s{earlier}{}\n", loaded.set, late.unwrap_or_default())
     })
 }
 

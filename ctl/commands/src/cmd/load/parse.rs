@@ -7,6 +7,7 @@ use ringfleet_records::{Encoder, Error, ErrorKind, Keys, Layout, Loader, Rows};
 use tokio::sync::mpsc;
 
 use super::LoadArgs;
+use super::paced::Act;
 use super::taken::{Taken, Verifier};
 use crate::error::{CtlError, CtlResult, Exit};
 use crate::files::{DecimalMark, count};
@@ -28,11 +29,25 @@ pub(super) struct Batch {
     /// For a producer: its partition, and the checksum of the input after each row.
     pub partition: u32,
     pub checksums: Vec<u64>,
+    pub acts: Vec<Act>,
 }
 
 impl Batch {
     pub(super) fn new(rows: Rows, first_row: u64, fraction: Option<f64>) -> Self {
-        Self { rows, first_row, fraction, partition: 0, checksums: Vec::new() }
+        Self { acts: vec![Act::Rows(0..rows.len())], rows, first_row, fraction, partition: 0, checksums: Vec::new() }
+    }
+
+    /// Its acts, as far as they concern its first `rows`.
+    pub(super) fn acts_within(&self, rows: usize) -> impl Iterator<Item = Act> {
+        let mut is_cut = false;
+        self.acts.iter().map_while(move |act| match act {
+            _ if is_cut => None,
+            Act::Rows(range) => {
+                is_cut = range.end > rows;
+                Some(Act::Rows(range.start.min(rows)..range.end.min(rows)))
+            }
+            Act::Watermark(time_ms) => Some(Act::Watermark(*time_ms)),
+        })
     }
 
     /// How many rows of the input end with it.

@@ -12,8 +12,9 @@ use ringfleet_env::Env;
 use tokio::sync::mpsc;
 
 use super::LoadArgs;
+use super::paced::{Act, Paced, Timing};
 use super::parse::{Batch, Batches, Item, can_read_again};
-use super::send::Sender;
+use super::send::{Sender, Surplus};
 use super::taken::{History, Prefix, Taken};
 use crate::cmd::producer::explain;
 use crate::error::{CtlError, CtlResult, Exit};
@@ -32,6 +33,7 @@ pub(super) struct Resumable<'a> {
     pub kind: u16,
     /// How long the cluster may acknowledge nothing.
     pub timeout: Duration,
+    pub timing: Option<&'a Timing>,
 }
 
 /// The checksums of one session.
@@ -82,8 +84,9 @@ impl Resumable<'_> {
                 Err(error) => break Err(error),
             };
             let batches = start(self.taken(checksums.noted()))?;
-            let ended = self.send(batches, &mut checksums, meter, &mut first_dead).await;
-            sent += self.producer.counters().sent;
+            let surplus = Surplus::default();
+            let ended = self.send(batches, (&mut checksums, &surplus), meter, &mut first_dead).await;
+            sent += surplus.in_rows(self.producer.counters()).sent;
             dead += self.producer.counters().refused;
             let stopped = self.producer.check().and(checksums.note.as_ref().map_or(Ok(()), Note::check));
             let Err(rewind @ ProducerError::Rewind { .. }) = stopped else { break ended };
@@ -178,7 +181,7 @@ impl Resumable<'_> {
     async fn send(
         &mut self,
         parsed: Batches,
-        checksums: &mut Checksums,
+        (checksums, surplus): (&mut Checksums, &Surplus),
         meter: &mut Meter,
         first_dead: &mut Option<String>,
     ) -> CtlResult {
@@ -191,13 +194,32 @@ impl Resumable<'_> {
             checksums.note_ahead(&sender, parsed, queue).await;
             std::future::pending().await
         };
+        let batches = Paced::new(env, Batches(noted), self.timing, Some(self.producer.resumed()));
         let tell = async |batch: &Batch, rows: usize| {
-            let record = |(row, (key, payload))| Record::new(row, key, kind, payload);
-            let records: Vec<_> = (batch.first_row..).zip(batch.rows.iter().take(rows)).map(record).collect();
-            sender.while_acknowledged(self.producer.send(batch.partition, &records)).await
+            let mut passed = rows;
+            for act in batch.acts_within(rows) {
+                match act {
+                    Act::Rows(range) => {
+                        passed -= range.len();
+                        let record = |at| (batch.first_row + at as u64, batch.rows.row(at));
+                        let records = range.map(record).map(|(row, (key, bytes))| Record::new(row, key, kind, bytes));
+                        sender
+                            .while_acknowledged(self.producer.send(batch.partition, &Vec::from_iter(records)))
+                            .await?;
+                    }
+                    Act::Watermark(time_ms) => {
+                        let (before, kind) = (session.counters().sent, self.timing.and_then(|it| it.kind));
+                        sender.while_acknowledged(self.producer.send_watermark(kind, time_ms)).await?;
+                        surplus.add(session.counters().sent - before);
+                    }
+                }
+            }
+            surplus.pass_over(passed);
+            let advance = async { self.producer.advance(batch.partition, batch.first_row + rows as u64) };
+            if passed > 0 { sender.while_acknowledged(advance).await } else { Ok(()) }
         };
         let mut ended = tokio::select! {
-            ended = sender.tell_all(Batches(noted), meter, &mut failed, tell) => ended,
+            ended = sender.tell_all(batches, meter, &mut failed, tell) => ended,
             () = asked_to_stop() => interrupted(),
             never = noting => never,
         };

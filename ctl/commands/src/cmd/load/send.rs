@@ -1,5 +1,6 @@
 //! Sends the batches, and says what became of the rows if it has to stop.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use ringfleet_config::keys;
 use ringfleet_env::{Env, Instant};
 use tokio::sync::mpsc;
 
-use super::parse::{Batch, Batches};
+use super::paced::{Act, Paced};
+use super::parse::Batch;
 use crate::actor_types::key_error;
 use crate::error::{CtlError, CtlResult, Exit, chain};
 use crate::files::{Meter, count};
@@ -32,6 +34,26 @@ struct Named {
     at: Instant,
 }
 
+/// How many more messages than rows there were: a watermark has one for each shard, and a late row none.
+#[derive(Default)]
+pub(super) struct Surplus(Cell<i64>);
+
+impl Surplus {
+    pub(super) fn add(&self, messages: u64) {
+        self.0.set(self.0.get() + messages as i64);
+    }
+
+    pub(super) fn pass_over(&self, rows: usize) {
+        self.0.set(self.0.get() - rows as i64);
+    }
+
+    pub(super) fn in_rows(&self, mut counters: Counters) -> Counters {
+        counters.sent = counters.sent.saturating_add_signed(-self.0.get());
+        counters.acked = counters.acked.saturating_add_signed(-self.0.get());
+        counters
+    }
+}
+
 pub(super) struct Sender<'a> {
     pub env: &'a Env,
     pub session: &'a Session,
@@ -43,13 +65,37 @@ pub(super) struct Sender<'a> {
 
 impl Sender<'_> {
     /// Returns the number of rows, all of which were handled. `skipped` rows precede the batches in the file.
-    pub(super) async fn send(&self, batches: Batches, skipped: u64, meter: &mut Meter) -> CtlResult<u64> {
+    /// `watermark` is the kind of the actors' message for those.
+    pub(super) async fn send(
+        &self,
+        batches: Paced<'_>,
+        watermark: Option<u16>,
+        skipped: u64,
+        meter: &mut Meter,
+    ) -> CtlResult<u64> {
         let interrupted = || Err(CtlError::new(Exit::Failed, "interrupted"));
         let mut first_failed = None;
+        let surplus = Surplus::default();
         let tell = async |batch: &Batch, rows: usize| {
             let tell = |(key, payload)| Tell { set: self.set, key, kind: self.kind, payload };
-            let tells: Vec<Tell<'_>> = batch.rows.iter().take(rows).map(tell).collect();
-            self.while_acknowledged(self.session.tell_many(&tells)).await
+            let mut passed = 0;
+            for act in batch.acts_within(rows) {
+                match (act, watermark) {
+                    (Act::Rows(range), _) => {
+                        surplus.pass_over(range.start - std::mem::replace(&mut passed, range.end));
+                        let tells = Vec::from_iter(range.map(|at| tell(batch.rows.row(at))));
+                        self.while_acknowledged(self.session.tell_many(&tells)).await?;
+                    }
+                    (Act::Watermark(time_ms), Some(kind)) => {
+                        let (before, time) = (self.session.counters().sent, time_ms.to_le_bytes());
+                        self.while_acknowledged(self.session.broadcast(self.set, kind, &time)).await?;
+                        surplus.add(self.session.counters().sent - before);
+                    }
+                    (Act::Watermark(_), None) => {}
+                }
+            }
+            surplus.pass_over(rows - passed);
+            Ok(())
         };
         let mut ended = tokio::select! {
             ended = self.tell_all(batches, meter, &mut first_failed, tell) => ended,
@@ -63,7 +109,7 @@ impl Sender<'_> {
             };
             ended = ended.and(flushed);
         }
-        let counters = self.session.counters();
+        let counters = surplus.in_rows(self.session.counters());
         let failed = match first_failed.or_else(|| self.session.poll_failed()) {
             Some(failed) => Some(keys::mention_actor(self.session, &failed.actor, format!("first: {failed}")).await),
             None => None,
@@ -92,7 +138,7 @@ impl Sender<'_> {
     /// The keys of later batches are named while the rows of earlier ones are sent. `tell` sends so many rows of a batch.
     pub(super) async fn tell_all(
         &self,
-        mut batches: Batches,
+        mut batches: Paced<'_>,
         meter: &mut Meter,
         failed: &mut Option<FailedTell>,
         tell: impl AsyncFnMut(&Batch, usize) -> CtlResult,
@@ -129,6 +175,7 @@ impl Sender<'_> {
         failed: &mut Option<FailedTell>,
         mut tell: impl AsyncFnMut(&Batch, usize) -> CtlResult,
     ) -> CtlResult {
+        let mut sent = 0;
         while let Some(mut named) = queue.recv().await.transpose()? {
             // A refusal stands, because no later batch follows it.
             if named.at + NAMES_AGE_MAX < self.env.now() {
@@ -147,7 +194,8 @@ impl Sender<'_> {
             if counters.refused > 0 && failed.is_none() {
                 *failed = self.session.poll_failed();
             }
-            meter.update(counters.sent, batch.fraction);
+            sent += rows as u64;
+            meter.update(sent, batch.fraction);
         }
         Ok(())
     }

@@ -179,7 +179,7 @@ def _copysign(flow: Flow, size: Value, sign: Value, /) -> Value:
 
 def _replace(flow: Flow, record: Value, /, **changes: Value) -> Value:
     record = expressions.present(flow, record)
-    if not isinstance(record, Ref) or not isinstance(record.ty, RecordType):
+    if not isinstance(record, Ref) or type(record.ty) is not RecordType:
         flow.refuse(f"a record is needed here, not {kind_name(record)}")
     for name in changes.keys() - record.ty.fields.keys():
         flow.refuse(f"`{name}` is not a field of {kind_name(record)}")

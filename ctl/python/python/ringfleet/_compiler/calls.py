@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _sources
 from .._checks import checked, default_of
-from .._layouts import RecordType, declaration, encode, record_type
-from . import builtin, context, expressions, methods, places, prelude, sequences, statements
+from .._layouts import RecordType, SummaryType, declaration, encode, record_type
+from . import builtin, context, expressions, methods, places, prelude, sequences, statements, summaries
 from .frames import Frame
 from .ir import Const
 from .liveness import Liveness, assigned
@@ -53,6 +53,8 @@ def call(flow: Flow, node: ast.Call) -> Value:
 def _method(flow: Flow, subject: Value, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
     if subject == CTX:
         return context.call(flow, name, arguments, keywords)
+    if isinstance(subject, Ref) and isinstance(subject.ty, SummaryType):
+        return summaries.call(flow, subject, name, arguments, keywords)
     if not isinstance(subject, Member | Ref) or not isinstance(cls := getattr(subject.ty, "cls", None), type):
         return methods.call(flow, subject, name, arguments, keywords)
     found = inspect.getattr_static(cls, name, None)

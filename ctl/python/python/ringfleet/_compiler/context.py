@@ -7,10 +7,23 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from .._actors import Model, ReplyTo, SharedTable, Topic, is_message, tag
-from .._layouts import F32, I64, U16, U32, U64, FieldError, Layout, ListType, RecordType, declaration, layout_of, size
+from .._layouts import (
+    F32,
+    I64,
+    U16,
+    U32,
+    U64,
+    FieldError,
+    Layout,
+    ListType,
+    RecordType,
+    declaration,
+    layout_of,
+    library,
+    size,
+)
 from . import calls, expressions, integers, numbers, places, sequences
 from .ir import Id, Local, Named, Operand, Sent, Unreached, const
-from .program import library
 from .values import NONE, Int, Items, Ref, Rows, Static, Text, Value, integer, kind_name
 
 if TYPE_CHECKING:

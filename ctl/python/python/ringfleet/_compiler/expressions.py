@@ -233,7 +233,7 @@ def _is_setting(it: object, name: str) -> bool:
 
 def attribute(flow: Flow, value: Value, name: str) -> Value:
     match value := present(flow, value):
-        case Ref(ty=RecordType() as ty) if name in ty.fields:
+        case Ref(ty=RecordType() as ty) if type(ty) is RecordType and name in ty.fields:
             return places.read(flow, value, name)
         case Ref(ty=RecordType() as ty):
             owner: Any = ty.cls

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, TypeAlias
 
 from .._actors import Model, SharedTable, Topic
-from .._layouts import Layout, encode, size
+from .._layouts import Layout, SummaryType, encode, size
 from .._sources import Source
 
 Fault: TypeAlias = Literal["overflow", "divide_by_zero", "out_of_bounds"]
@@ -62,9 +62,10 @@ class Named:
 
 @dataclass(frozen=True)
 class Library:
-    """The position of a function of `src/library.rs`."""
+    """The position of a function of `src/library.rs`, or of a method of this summary."""
 
     name: str
+    summary: SummaryType | None = None
 
 
 @dataclass(frozen=True)

@@ -7,10 +7,9 @@ import operator
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from .._layouts import BOOL, F64, I64, I128, Layout
+from .._layouts import BOOL, F64, I64, I128, Layout, library
 from . import calls, comparisons, expressions, integers, prelude
 from .ir import Id, Library, Local, arith
-from .program import library
 from .values import Bool, Float, Int, Member, Mixed, Value, floating, holder, integer, kind_name
 
 if TYPE_CHECKING:

@@ -16,13 +16,25 @@ from .._actors import Model, SharedTable, Topic, actor_declaration, kind_of, tag
 from .._checks import default_of, repeats_a_record
 from .._errors import CompileError
 from .._handlers import Handler, HandlerError, handlers
-from .._layouts import EnumType, FieldError, IntType, RecordType, declaration, encode, record_type, size, within
+from .._layouts import (
+    EnumType,
+    FieldError,
+    IntType,
+    RecordType,
+    SummaryType,
+    declaration,
+    encode,
+    library,
+    record_type,
+    size,
+    within,
+)
 from .._sources import Source
 from . import aliases, calls, context
 from .flow import Findings, Flow
 from .frames import Position, refusal
 from .ir import Block, Local, Unreached
-from .program import Program, library
+from .program import Program
 from .values import CTX, Ref, Root, Value
 
 _STATE_BYTES_MAX = 4096
@@ -165,7 +177,7 @@ def _site_position(program: Program, findings: Findings, site: int) -> list[Posi
 
 def _check_class(cls: type, findings: Findings) -> None:
     for ty in within(record_type(cls)):
-        if not isinstance(ty, RecordType | EnumType):
+        if not isinstance(ty, RecordType | EnumType) or isinstance(ty, SummaryType):
             continue
         if special := calls.special_method(ty.cls):
             raise HandlerError(

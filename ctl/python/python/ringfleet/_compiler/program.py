@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from functools import cache
 from typing import Any
 
-from .. import _native
 from .._actors import Model, SharedTable, Topic, kind_of, tag
 from .._layouts import (
     U8,
@@ -18,16 +17,41 @@ from .._layouts import (
     Layout,
     ListType,
     RecordType,
+    SummaryType,
     TextType,
+    library,
     record_type,
 )
 from .._sources import Source
 from .ir import Block, Const, Id, Library, Local, Named, Sent, Stmt, const
 
 
+def _template(ty: SummaryType) -> str:
+    name: str = library()["summaries"][ty.name.partition("_")[0]]["template"]
+    return name
+
+
+def _first_field(program: Any, ty: int) -> str | None:
+    described = program["types"][ty]
+    fields = described.get("Struct", {}).get("fields") if isinstance(described, dict) else None
+    return fields[0]["name"] if fields else None
+
+
 @cache
-def library() -> Any:
-    return json.loads(_native.library())
+def summary_function(ty: SummaryType, method: str) -> int:
+    """The position of a method in the library."""
+    program = library()["program"]
+    named = (at for at, it in enumerate(program["functions"]) if it["name"].endswith(f"summary_{method}"))
+    return next(
+        at for at in named if _first_field(program, program["functions"][at]["locals"][0]["ty"]) == _template(ty)
+    )
+
+
+def _with_settings(constant: Any, ty: SummaryType) -> Any:
+    """A number of the template's name becomes the one at its place in the summary's."""
+    numbers = ([list(int(it).to_bytes(8, "little")) for it in name.split("_")[1:]] for name in (_template(ty), ty.name))
+    pairs = zip(*numbers, strict=True)
+    return next((constant | {"bytes": own} for marker, own in pairs if marker == constant["bytes"]), constant)
 
 
 def _statements(block: Block) -> Iterator[Stmt]:
@@ -133,6 +157,8 @@ class Program:
             case Named():
                 self.named.append(it.it)
                 return self._json(const(U32, tag(it.it.name)))
+            case Library(summary=SummaryType() as summary):
+                return self._link(summary_function(summary, it.name), summary)
             case Library():
                 functions = library()["program"]["functions"]
                 return self._link(next(at for at, function in enumerate(functions) if function["name"] == it.name))
@@ -146,24 +172,27 @@ class Program:
                 return self._blocks[it]
         return it
 
-    def _link(self, position: int) -> int:
-        if ("library", position) not in self._positions:
-            function = self._relocated(library()["program"]["functions"][position], "")
-            self._positions["library", position] = len(self.functions)
+    def _link(self, position: int, summary: SummaryType | None = None) -> int:
+        if (summary, position) not in self._positions:
+            function = self._relocated(library()["program"]["functions"][position], "", summary)
+            self._positions[summary, position] = len(self.functions)
             self.functions.append(function)
-        return self._positions["library", position]
+        return self._positions[summary, position]
 
-    def _relocated(self, it: Any, key: str) -> Any:
+    def _relocated(self, it: Any, key: str, summary: SummaryType | None) -> Any:
         """A part of the library, which stands under `key`, with this program's positions."""
         program = library()["program"]
         if isinstance(it, dict):
-            return {name: self._relocated(value, name) for name, value in it.items()}
+            return {name: self._relocated(value, name, summary) for name, value in it.items()}
         if isinstance(it, list):
-            return it if key == "bytes" else [self._relocated(value, key) for value in it]
+            return it if key == "bytes" else [self._relocated(value, key, summary) for value in it]
         if not isinstance(it, int):
             return it
         if key in ("ty", "gives", "element", "Tuple", "Option"):
-            return self._intern(self.types, self._relocated(program["types"][it], ""))
+            if summary and _first_field(program, it) == _template(summary):
+                return self.type_id(summary)
+            return self._intern(self.types, self._relocated(program["types"][it], "", summary))
         if key == "Const":
-            return self._intern(self.consts, self._relocated(program["consts"][it], ""))
-        return self._link(it) if key == "function" else it
+            constant = self._relocated(program["consts"][it], "", summary)
+            return self._intern(self.consts, _with_settings(constant, summary) if summary else constant)
+        return self._link(it, summary) if key == "function" else it

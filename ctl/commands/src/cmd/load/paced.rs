@@ -1,0 +1,180 @@
+//! `load --time FIELD`: puts watermarks between the rows, and diverts those that are late.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::fs::OpenOptions;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use ringfleet_client::Resumed;
+use ringfleet_client::event_time::{END_MS, Fate, Pacer, Rule, Step, Stored, Supply, watermark_kind};
+use ringfleet_env::Env;
+use ringfleet_proto::control::TypeReport;
+use ringfleet_records::write::{self, Writer};
+use ringfleet_records::{Format, Layout, Rows, TimeField};
+
+use super::parse::{Batch, Batches, Item};
+use crate::error::{CtlError, CtlResult};
+
+/// The options of event time.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Event time")]
+pub(super) struct TimeArgs {
+    /// The field with each row's time, in milliseconds. Actors then get watermarks, and late rows are not sent.
+    #[arg(long, value_name = "FIELD")]
+    time: Option<String>,
+    /// How far a row may be behind an earlier one [default: 0s].
+    #[arg(long, value_name = "DURATION", requires = "time", value_parser = humantime::parse_duration)]
+    lateness: Option<Duration>,
+    /// The interval of watermarks, in event time [default: the lateness, at least 1s].
+    #[arg(long, value_name = "DURATION", requires = "time", value_parser = humantime::parse_duration)]
+    every: Option<Duration>,
+    /// How long a jump in time waits for later rows of a pipe to confirm it [default: 10s].
+    #[arg(long, value_name = "DURATION", requires = "time", value_parser = humantime::parse_duration)]
+    idle_after: Option<Duration>,
+    /// Append the late rows to this file, as JSON Lines.
+    #[arg(long, value_name = "FILE", requires = "time")]
+    late: Option<PathBuf>,
+    /// More rows will follow: send no last watermark, at which every alarm fires. --whole-lines implies it.
+    #[arg(long, requires = "time")]
+    keep_open: bool,
+}
+
+/// What is done with the rows of a batch, in order.
+pub(super) enum Act {
+    Rows(Range<usize>),
+    Watermark(u64),
+}
+
+/// The event time of one load.
+pub(super) struct Timing {
+    field: TimeField,
+    rule: Rule,
+    idle_after: Duration,
+    closes: bool,
+    /// With the layout of its rows, and whether their keys are texts.
+    late_file: Option<(PathBuf, Layout, bool)>,
+    /// That of the actors' message `Watermark`.
+    pub kind: Option<u16>,
+    pub late_rows: Cell<u64>,
+}
+
+impl Timing {
+    pub(super) fn new(
+        args: &super::LoadArgs,
+        ty: &TypeReport,
+        (layout, text_keys): (&Layout, bool),
+    ) -> CtlResult<Option<Self>> {
+        let TimeArgs { time: Some(time), lateness, every, idle_after, late, keep_open } = &args.time else {
+            return Ok(None);
+        };
+        let ms = |duration: Duration| duration.as_millis().min(u128::from(END_MS / 2)) as u64;
+        let timing = Self {
+            field: layout.time_field(time).map_err(|cause| CtlError::usage("--time", cause))?,
+            rule: Rule::new(lateness.map_or(0, ms), every.map(ms)),
+            idle_after: idle_after.unwrap_or(Duration::from_secs(10)),
+            closes: !keep_open && !args.whole_lines,
+            late_file: late.clone().map(|path| (path, layout.clone(), text_keys)),
+            kind: watermark_kind(ty).map_err(|cause| CtlError::usage("--time", cause))?,
+            late_rows: Cell::new(0),
+        };
+        if let Some(path) = late.as_ref().and_then(|path| path.canonicalize().ok())
+            && args.file.iter().filter_map(|input| input.canonicalize().ok()).any(|input| path.starts_with(input))
+        {
+            return Err(CtlError::usage("--late", "the file is among those that are loaded"));
+        }
+        Ok(Some(timing))
+    }
+
+    /// Returns when the file has them, because a producer's position then passes them.
+    fn divert(&self, rows: &Rows, late: &[usize]) -> CtlResult {
+        self.late_rows.set(self.late_rows.get() + late.len() as u64);
+        let Some((path, layout, text_keys)) = self.late_file.as_ref().filter(|_| !late.is_empty()) else {
+            return Ok(());
+        };
+        let write = || -> Result<(), ringfleet_records::Error> {
+            let file = OpenOptions::new().create(true).append(true).open(path)?;
+            let options = write::Options { text_keys: *text_keys, ..write::Options::default() };
+            let mut writer = Writer::new(Format::JsonLines, layout, Box::new(file.try_clone()?), options)?;
+            for &at in late {
+                let (key, payload) = rows.row(at);
+                writer.push_named(key, rows.text(at), payload)?;
+            }
+            writer.finish()?;
+            if file.metadata()?.is_file() { Ok(file.sync_data()?) } else { Ok(()) }
+        };
+        write().map_err(|error| CtlError::failed(format!("writing {}", path.display()), error))
+    }
+}
+
+/// The batches of a file, each with its acts.
+pub(super) struct Paced<'a> {
+    env: &'a Env,
+    batches: Batches,
+    timing: Option<&'a Timing>,
+    pacer: Pacer<Batch>,
+    resumed: Option<Resumed>,
+    /// Those of the batch that the pacer is in, and its late rows.
+    acts: (Vec<Act>, Vec<usize>),
+    ready: VecDeque<Item>,
+}
+
+impl<'a> Paced<'a> {
+    pub(super) fn new(env: &'a Env, batches: Batches, timing: Option<&'a Timing>, resumed: Option<Resumed>) -> Self {
+        let pacer = Pacer::new(timing.map_or(Rule::new(0, None), |it| it.rule), 1);
+        let pacer = pacer.resuming(resumed.as_ref().map(Resumed::watermarks).unwrap_or_default(), 0);
+        Self { env, batches, timing, pacer, resumed, acts: Default::default(), ready: VecDeque::new() }
+    }
+
+    pub(super) async fn next(&mut self) -> Item {
+        let Some(timing) = self.timing else { return self.batches.next().await };
+        loop {
+            if let Some(item) = self.ready.pop_front() {
+                return item;
+            }
+            let (supply, end) = match self.env.timeout(timing.idle_after, self.batches.next()).await {
+                Ok(Ok(Some(batch))) => {
+                    let times = timing.field.of(&batch.rows);
+                    self.pacer.push(0, batch, times);
+                    (Supply::More, None)
+                }
+                Ok(end) => (Supply::Ended, Some(end)),
+                Err(_) => (Supply::Quiet, None),
+            };
+            self.pacer.set_supply(0, supply);
+            self.plan(timing)?;
+            if matches!(end, Some(Ok(_))) && timing.closes {
+                let mut last = Batch::new(Rows::new(), 0, None);
+                last.acts = vec![Act::Watermark(END_MS)];
+                self.ready.push_back(Ok(Some(last)));
+            }
+            self.ready.extend(end);
+        }
+    }
+
+    fn plan(&mut self, timing: &Timing) -> CtlResult {
+        let stored = |batch: &Batch, at: usize| match &self.resumed {
+            Some(resumed) => resumed.stored(batch.partition, batch.first_row + at as u64, batch.rows.row(at).0),
+            None => Stored::default(),
+        };
+        for step in self.pacer.plan(self.env.wall_ms(), stored) {
+            match step {
+                Step::Rows(_, rows, Fate::OnTime) => self.acts.0.push(Act::Rows(rows)),
+                Step::Rows(_, rows, Fate::Late | Fate::Wild) => self.acts.1.extend(rows),
+                Step::Rows(_, _, Fate::Known) => {}
+                Step::Watermark(time_ms) => self.acts.0.push(Act::Watermark(time_ms)),
+                Step::Done(batch) => {
+                    let mut batch = Arc::into_inner(batch).expect("its earlier steps have been dropped");
+                    let (acts, late) = std::mem::take(&mut self.acts);
+                    timing.divert(&batch.rows, &late)?;
+                    batch.acts = acts;
+                    self.ready.push_back(Ok(Some(batch)));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,229 @@
+//! A source with event time. Each partition has its own reader, so that one which is ahead of the others can be left waiting.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use rdkafka::Timestamp;
+use rdkafka::message::OwnedMessage;
+use ringfleet_client::Resumed;
+use ringfleet_client::event_time::{Fate, Pacer, Rule, Step, Supply, WARM_PRODUCER, watermark_kind};
+use ringfleet_config::by_name::NamedSet;
+use ringfleet_env::Instant;
+use ringfleet_records::{Layout, TimeField};
+
+use super::dead_letters::{DeadLetters, Letter};
+use super::feed::{Feed, LOOK};
+use super::position;
+use super::probe::Survey;
+use super::reader::{Batch, Batches, Stop};
+use super::resume::Resume;
+use crate::failure::{Failure, Outcome};
+use crate::kafka::Settings;
+use crate::manifest::{EventTime, Source, WhenExpired};
+use crate::run::Context;
+
+/// Each has a consumer, with several threads.
+const PARTITIONS_MAX: usize = 64;
+const IDLE_AFTER_DEFAULT: Duration = Duration::from_secs(10);
+
+/// The settings of one attempt.
+pub(super) struct Timing {
+    field: TimeField,
+    layout: Layout,
+    rule: Rule,
+    /// That of the actors' message `Watermark`.
+    kind: Option<u16>,
+    idle_after: Duration,
+    late: Option<Arc<DeadLetters>>,
+    /// The set has had the events before it from a history.
+    from_ms: u64,
+}
+
+/// The end of the history that `warm` has given the set.
+async fn warmed_until(context: &Context<'_>, set: &str) -> Outcome<u64> {
+    let producers = context.options.client.producers(set, context.options.timeout).await?;
+    let until = producers.iter().find(|it| it.name == WARM_PRODUCER).and_then(|it| it.history_end_ms);
+    until.ok_or_else(|| Failure::Transient(format!("waiting until `warm` has given set {set} its history")))
+}
+
+impl Timing {
+    pub(super) async fn new(
+        context: &Context<'_>,
+        (spec, settings): (&EventTime, &Arc<Settings>),
+        (set, layout): (&NamedSet, &Layout),
+        partitions: usize,
+    ) -> Outcome<Self> {
+        let fatal = |cause| Failure::fatal("spec.source.event_time", cause);
+        if partitions > PARTITIONS_MAX {
+            return Err(fatal(format!("the topic has {partitions} partitions, and the limit is {PARTITIONS_MAX}")));
+        }
+        let ms = |duration: Duration| duration.as_millis() as u64;
+        Ok(Self {
+            field: layout.time_field(&spec.field).map_err(fatal)?,
+            layout: layout.clone(),
+            rule: Rule::new(spec.lateness.map_or(0, ms), spec.every.map(ms)),
+            kind: watermark_kind(&set.ty).map_err(fatal)?,
+            idle_after: spec.idle_after.unwrap_or(IDLE_AFTER_DEFAULT),
+            late: spec.late_topic.as_ref().map(|topic| DeadLetters::new(settings, topic).map(Arc::new)).transpose()?,
+            from_ms: if spec.after_warm { warmed_until(context, &set.view.name).await? } else { 0 },
+        })
+    }
+
+    /// A late row as JSON, with its key as text.
+    fn letter(&self, batch: &Batch, at: usize, fate: Fate) -> Letter {
+        let ((key, payload), (partition, position)) = (batch.rows.row(at), batch.origins[at]);
+        let (offset, key) =
+            (position::offset(position), batch.rows.text(at).map_or_else(|| key.to_string(), str::to_owned));
+        let value = self.layout.to_object(payload).ok().and_then(|fields| serde_json::to_vec(&fields).ok());
+        let record =
+            OwnedMessage::new(value, Some(key.into()), String::new(), Timestamp::NotAvailable, 0, offset, None);
+        let error = if fate == Fate::Late { "late" } else { "wild" }.to_owned();
+        Letter { partition, offset, error, record: Some(record) }
+    }
+}
+
+struct Lane {
+    partition: u32,
+    batches: Batches,
+    /// The offset after its batches so far.
+    next: i64,
+    last_row: Instant,
+    /// Kafka has deleted its beginning, so its first row must show that the history reaches there.
+    may_have_gap: bool,
+}
+
+pub(super) struct Paced<'a> {
+    timing: Timing,
+    pacer: Pacer<Batch>,
+    resumed: Resumed,
+    lanes: Vec<Lane>,
+    /// The end of each partition whose leader has just answered.
+    ends: &'a RefCell<BTreeMap<u32, i64>>,
+}
+
+impl<'a> Paced<'a> {
+    /// `readers` are in the order of the partitions.
+    pub(super) fn new(
+        (context, spec): (&Context<'_>, &Source),
+        (timing, resumed): (Timing, Resumed),
+        (survey, starts, readers): (&Survey, &BTreeMap<u32, Resume>, Vec<Batches>),
+        ends: &'a RefCell<BTreeMap<u32, i64>>,
+    ) -> Self {
+        let pacer = Pacer::new(timing.rule, readers.len()).resuming(resumed.watermarks(), timing.from_ms);
+        let minds_gaps = timing.from_ms > resumed.watermarks().1 && spec.when_expired == WhenExpired::Fail;
+        let lane = |((&partition, start), batches): ((&u32, &Resume), Batches)| {
+            let (next, extent) = (start.offset.unwrap_or(0), survey.extents.get(&partition).copied().flatten());
+            let may_have_gap = minds_gaps && extent.is_some_and(|it| it.start > 0 && it.start == next);
+            Lane { partition, batches, next, last_row: context.env.now(), may_have_gap }
+        };
+        let lanes = starts.iter().zip(readers).map(lane).collect();
+        Self { timing, pacer, resumed, lanes, ends }
+    }
+
+    /// Returns `Ok` only when the process stops.
+    pub(super) async fn run(mut self, mut feed: Feed<'_>) -> Result<(), Stop> {
+        let context = feed.context;
+        let ended = loop {
+            let received = tokio::select! {
+                biased;
+                () = context.stopped() => break Ok(()),
+                received = context.env.timeout(LOOK, self.receive()) => received.unwrap_or_default(),
+            };
+            let mut failure = None;
+            for (lane, batch) in received {
+                match batch {
+                    Some(Ok(batch)) => self.take(&mut feed, lane, batch).await?,
+                    Some(Err(stop)) => failure = Some(stop),
+                    None => failure = Some(Failure::Fatal("no thread reads Kafka".to_owned()).into()),
+                }
+            }
+            self.pass(&mut feed).await?;
+            if let Some(failure) = failure {
+                break Err(failure);
+            }
+            feed.look()?;
+        };
+        feed.finish().await;
+        ended
+    }
+
+    /// A batch of each lane that wants one and has one.
+    async fn receive(&mut self) -> Vec<(usize, Option<Result<Batch, Stop>>)> {
+        poll_fn(|task| {
+            let wanting = self.lanes.iter_mut().enumerate().filter(|(at, _)| self.pacer.wants(*at));
+            let ready = Vec::from_iter(wanting.filter_map(|(at, lane)| match lane.batches.poll_recv(task) {
+                Poll::Ready(batch) => Some((at, batch)),
+                Poll::Pending => None,
+            }));
+            if ready.is_empty() { Poll::Pending } else { Poll::Ready(ready) }
+        })
+        .await
+    }
+
+    async fn take(&mut self, feed: &mut Feed<'_>, at: usize, mut batch: Batch) -> Outcome {
+        let (lane, times) = (&mut self.lanes[at], self.timing.field.of(&batch.rows));
+        if let Some(&first) = times.first() {
+            if std::mem::take(&mut lane.may_have_gap) && self.timing.rule.watermark_of(first) >= self.timing.from_ms {
+                let cause = format!(
+                    "Kafka has deleted the beginning of partition {}, and what is left starts after the warmed history ends; warm \
+                     the set with more, or set `when_expired: skip`",
+                    lane.partition
+                );
+                return Err(Failure::fatal("taking over from the history", cause));
+            }
+            lane.last_row = feed.context.env.now();
+        }
+        lane.next = batch.next.get(&lane.partition).copied().unwrap_or(lane.next);
+        feed.begin(&mut batch).await?;
+        self.pacer.push(at, batch, times);
+        Ok(())
+    }
+
+    async fn pass(&mut self, feed: &mut Feed<'_>) -> Outcome {
+        let Context { env, monitor, .. } = feed.context;
+        for (at, lane) in self.lanes.iter().enumerate() {
+            // A partition that cannot be read is not idle.
+            let is_read = self.ends.borrow().get(&lane.partition).is_some_and(|end| lane.next >= *end);
+            let quiet = if env.now() - lane.last_row < self.timing.idle_after { Supply::Quiet } else { Supply::Idle };
+            self.pacer.set_supply(at, if is_read { quiet } else { Supply::More });
+        }
+        let stored = |batch: &Batch, at: usize| {
+            let (partition, position) = batch.origins[at];
+            self.resumed.stored(partition, position, batch.rows.row(at).0)
+        };
+        let steps = self.pacer.plan(env.wall_ms(), stored);
+        self.divert(feed.context, &steps).await?;
+        for step in steps {
+            match step {
+                Step::Rows(batch, rows, Fate::OnTime) => feed.send_rows(&batch, rows).await?,
+                Step::Rows(..) => {}
+                Step::Watermark(time_ms) => feed.send_watermark(self.timing.kind, time_ms).await?,
+                Step::Done(batch) => feed.end(&batch)?,
+            }
+        }
+        monitor.set_waiting_for(self.pacer.slowest().map(|at| self.lanes[at].partition));
+        Ok(())
+    }
+
+    /// Before any position passes them.
+    async fn divert(&self, context: &Context<'_>, steps: &[Step<Batch>]) -> Outcome {
+        let (mut count, mut letters) = (0, Vec::new());
+        for step in steps {
+            if let Step::Rows(batch, rows, fate @ (Fate::Late | Fate::Wild)) = step {
+                count += rows.len() as u64;
+                let kept = rows.clone().filter(|_| self.timing.late.is_some());
+                letters.extend(kept.map(|at| self.timing.letter(batch, at, *fate)));
+            }
+        }
+        if let Some(late) = self.timing.late.clone().filter(|_| count > 0) {
+            let writing = context.env.run_blocking(move || late.write(&letters));
+            context.monitor.blocked_on("the topic of late rows", writing).await?;
+        }
+        context.monitor.late.add(count);
+        Ok(())
+    }
+}

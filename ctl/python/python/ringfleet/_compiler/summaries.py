@@ -1,0 +1,43 @@
+"""The methods of windows and sketches. They are calls of the library's templates, which `program.py` gives their settings."""
+
+from __future__ import annotations
+
+import inspect
+from typing import TYPE_CHECKING
+
+from .._layouts import BOOL, F64, U64, Layout, SummaryType, library
+from . import aliases, expressions, places
+from .ir import Id, Library, Local
+from .program import summary_function
+from .values import NONE, Ref, Value
+
+if TYPE_CHECKING:
+    from .flow import Flow
+
+_TYPES: dict[str, Layout] = {"int": U64, "float": F64, "bool": BOOL}
+
+
+def call(flow: Flow, subject: Ref, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
+    ty = subject.ty
+    assert isinstance(ty, SummaryType)
+    if name.startswith("_") or not hasattr(ty.cls, name):
+        known = ", ".join(it for it in dir(ty.cls) if not it.startswith("_"))
+        flow.refuse(f"{ty.cls.__name__} has no method `{name}`; it has {known}")
+    signature = inspect.signature(getattr(ty.cls, name))
+    try:
+        given = signature.bind(subject, *arguments, **keywords).arguments
+    except TypeError as error:
+        flow.refuse(f"{name}(): {error}")
+    operands = [
+        places.converted(flow, given.get(it.name) or expressions.lift(flow, it.default), _TYPES[it.annotation])
+        for it in list(signature.parameters.values())[1:]
+    ]
+    aliases.check_read(flow, subject)
+    if library()["program"]["functions"][summary_function(ty, name)]["locals"][0]["kind"] == "RefMut":
+        aliases.will_change(flow, subject)
+    gives = _TYPES.get(signature.return_annotation)
+    result, place = gives and Local(gives), places.place(flow, subject)
+    args = [{"Ref": place}, *({"Value": it} for it in operands)]
+    flow.emit({"Check": place})
+    flow.emit({"Call": {"function": Library(name, ty), "args": args, "to": result and Id(result)}})
+    return places.value_of(flow, result) if result else NONE

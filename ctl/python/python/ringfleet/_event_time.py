@@ -1,0 +1,56 @@
+"""Event time for `tell_table`, `warm` and `backfill`."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
+
+from . import _native
+from ._errors import InvalidError
+from ._summaries import Duration, duration_text
+from ._types import Table
+
+
+@dataclass(frozen=True)
+class EventTime:
+    """`field` has each row's time in milliseconds, and a row may be behind an earlier one by `lateness`.
+
+    Actors get a watermark `every` so much event time: by default the lateness, at least a second. The last one fires every
+    alarm, unless `keep_open` says that more rows will follow. `on_late` gets the rows that were not sent. A jump in time waits
+    `idle_after` for later rows of a slow stream to confirm it.
+    """
+
+    field: str
+    _: KW_ONLY
+    lateness: Duration = "0s"
+    every: Duration | None = None
+    idle_after: Duration = "10s"
+    keep_open: bool = False
+    on_late: Callable[[Table], object] | None = None
+
+
+def _ms(duration: Duration) -> int:
+    try:
+        return _native.duration_ms(duration_text(duration))
+    except ValueError as error:
+        raise InvalidError(str(error)) from None
+
+
+class Timing:
+    """The same in milliseconds, for the native code."""
+
+    def __init__(self, time: str | EventTime) -> None:
+        time = EventTime(time) if isinstance(time, str) else time
+        self.field, self.keep_open, self.on_late = time.field, time.keep_open, time.on_late
+        self.lateness_ms, self.idle_after_ms = _ms(time.lateness), _ms(time.idle_after)
+        self.every_ms = None if time.every is None else _ms(time.every)
+
+
+def rows_sent(timing: Timing | None, sent: int, late: _native.Batches | None) -> int:
+    """Hands the late rows of a `tell_table` over."""
+    if timing and late and timing.on_late:
+        timing.on_late(Table(late))
+    elif late:
+        warnings.warn(f"{len(late)} rows were late and were not sent; EventTime(on_late=...) gets them", stacklevel=3)
+    return sent

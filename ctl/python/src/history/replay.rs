@@ -1,0 +1,167 @@
+//! The actors of one type in this process, for messages whose results do not depend on when they arrive.
+
+use std::sync::Arc;
+
+use ringfleet_abi::hash::fnv1a32;
+use ringfleet_abi::{ActorId, Draws, Envelope, Flags, Hlc, SetId};
+use ringfleet_actor::loaded::Loaded;
+use ringfleet_actor::{Ctx, Fault, SendBuffer, TableData, Target};
+use ringfleet_ir::backend::ctx_call;
+use ringfleet_ir::program::{Program, StmtKind};
+use ringfleet_proto::map::IdMap;
+
+const SET: SetId = SetId(1);
+
+/// The calls of `Ctx` that the handlers of these messages can reach, each with its handler. All that read a table are `table`.
+pub fn calls<'a>(program: &'a Program, kinds: &[u16]) -> Vec<(&'a str, &'static str)> {
+    let mut found = Vec::new();
+    for handler in program.handlers.iter().filter(|it| kinds.contains(&program.messages[it.message as usize].kind)) {
+        let (mut reached, mut next) = (vec![handler.function], 0);
+        let name = program.functions[handler.function as usize].name.as_str();
+        while let Some(&function) = reached.get(next) {
+            for stmt in program.functions[function as usize].blocks.iter().flatten() {
+                match &stmt.kind {
+                    StmtKind::Call { function, .. } if !reached.contains(function) => reached.push(*function),
+                    other => found
+                        .extend(ctx_call(program, other).map(|it| (name, it.table.map_or(it.call.name, |_| "table")))),
+                }
+            }
+            next += 1;
+        }
+    }
+    found
+}
+
+/// Why the result of this call depends on arrival, if it does.
+pub fn depends_on_arrival(call: &str) -> Option<&'static str> {
+    match call {
+        "now" => Some("reads the clock; use the time in the message"),
+        "after" => Some("sets a timer on the clock; use an Alarm"),
+        "sender" => Some("reads who has sent the message; put that into the message"),
+        "defer_reply" | "reply_to" => Some("replies when another message arrives; reply at once"),
+        "tell" | "broadcast" | "__tell_member" | "__broadcast_members" => Some(
+            "sends to other actors, whose messages arrive in any order; publish instead, or give each set the events",
+        ),
+        _ => None,
+    }
+}
+
+struct Actor {
+    key: u64,
+    draws: Draws,
+    is_active: bool,
+}
+
+/// A handler's fault and its site.
+pub type Failure = (Fault, u32);
+
+struct Machine {
+    ty: Arc<Loaded>,
+    tables: Vec<TableData>,
+    sends: SendBuffer,
+}
+
+impl Machine {
+    /// Returns whether the actor stays.
+    #[inline]
+    fn run(
+        &mut self,
+        actor: &mut Actor,
+        state: &mut [u128],
+        (kind, flags): (u16, Flags),
+        payload: &[u8],
+    ) -> Result<bool, Failure> {
+        let state = bytemuck::cast_slice_mut(state);
+        if !actor.is_active {
+            self.ty.init(state);
+            actor.draws = Draws::new(fnv1a32(self.ty.descriptor().name.as_bytes()));
+        }
+        let me = ActorId::new(SET, actor.key);
+        let mut header =
+            Envelope { kind, to_set: SET.0, to_key: me.key, from_set: SetId::CLIENT.0, ..Envelope::default() };
+        header.set_flags(flags);
+        let first = header.split(payload).next().unwrap_or(header);
+        let mut ctx = Ctx::new(me, &first, Hlc::default(), &mut self.sends, &mut actor.draws);
+        ctx.set_payload(payload);
+        ctx.set_tables(&self.tables);
+        self.ty.handle(state, &first, &mut ctx).map(|()| !ctx.stopped()).map_err(|fault| (fault, ctx.fault_site()))
+    }
+}
+
+pub struct Replay {
+    machine: Machine,
+    places: IdMap<u64, usize>,
+    actors: Vec<Actor>,
+    /// `stride` units for each actor.
+    states: Vec<u128>,
+    stride: usize,
+    copy: Vec<u128>,
+}
+
+impl Replay {
+    pub fn new(ty: Arc<Loaded>, tables: Vec<TableData>) -> Self {
+        let stride = ty.descriptor().state_bytes.div_ceil(16).max(1);
+        let machine = Machine { ty, tables, sends: SendBuffer::new() };
+        Self {
+            machine,
+            places: IdMap::default(),
+            actors: Vec::new(),
+            states: Vec::new(),
+            stride,
+            copy: vec![0; stride],
+        }
+    }
+
+    #[inline]
+    pub fn tell(&mut self, key: u64, kind: u16, payload: &[u8]) -> Result<(), Failure> {
+        let at = *self.places.entry(key).or_insert(self.actors.len());
+        if at == self.actors.len() {
+            self.actors.push(Actor { key, draws: Draws::new(0), is_active: false });
+            self.states.resize(self.states.len() + self.stride, 0);
+        }
+        self.tell_at(at, kind, payload)
+    }
+
+    #[inline]
+    fn tell_at(&mut self, at: usize, kind: u16, payload: &[u8]) -> Result<(), Failure> {
+        let (actor, state) = (&mut self.actors[at], &mut self.states[at * self.stride..][..self.stride]);
+        actor.is_active = self.machine.run(actor, state, (kind, Flags::NONE), payload)?;
+        if !actor.is_active {
+            self.remove(at);
+        }
+        Ok(())
+    }
+
+    /// The last actor takes its place.
+    fn remove(&mut self, at: usize) {
+        self.places.remove(&self.actors.swap_remove(at).key);
+        self.places.extend(self.actors.get(at).map(|moved| (moved.key, at)));
+        let end = self.actors.len() * self.stride;
+        self.states.copy_within(end.., at * self.stride);
+        self.states.truncate(end);
+    }
+
+    /// After a failure, returns the actor's key with it.
+    pub fn broadcast(&mut self, kind: u16, payload: &[u8]) -> Result<(), (u64, Failure)> {
+        (0..self.actors.len()).rev().try_for_each(|at| {
+            let key = self.actors[at].key;
+            self.tell_at(at, kind, payload).map_err(|failure| (key, failure))
+        })
+    }
+
+    /// Asks a copy of the actor, so that the question changes nothing. Returns the slots of what it replies.
+    #[inline]
+    pub fn ask(&mut self, key: u64, kind: u16, payload: &[u8]) -> Result<impl Iterator<Item = &Envelope>, Failure> {
+        let mut actor = Actor { key, draws: Draws::new(0), is_active: false };
+        if let Some(&at) = self.places.get(&key) {
+            (actor.draws, actor.is_active) = (self.actors[at].draws, true);
+            self.copy.copy_from_slice(&self.states[at * self.stride..][..self.stride]);
+        }
+        self.machine.run(&mut actor, &mut self.copy, (kind, Flags::ASK), payload)?;
+        let is_reply =
+            |(target, slot): &(Target, &Envelope)| *target == Target::Set(SetId::CLIENT) && slot.as_publish().is_none();
+        let mut slots = self.machine.sends.iter().skip_while(move |it| !is_reply(it)).map(|(_, slot)| slot).peekable();
+        let count = slots.peek().map_or(0, |first| 1 + usize::from(first.following_slots()));
+        Ok(slots.take(count))
+    }
+}

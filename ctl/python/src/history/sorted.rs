@@ -1,0 +1,184 @@
+//! A stable merge sort of messages by time, in bounded memory. Runs that do not fit go to a temporary file without a name.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+
+use crate::error::{Error, Kind, Result};
+
+/// The time, the key, and the input with the row in it.
+const HEAD_WORDS: usize = 3;
+const INPUT_BITS: u32 = 8;
+/// What is read of a run at a time.
+const CHUNK_WORDS: usize = 16 << 10;
+
+fn unstorable(error: io::Error) -> Error {
+    Kind::Refused
+        .because(format!("sorting in {}: {error} (TMPDIR names another folder)", std::env::temp_dir().display()))
+}
+
+#[derive(Clone, Copy)]
+pub struct Entry<'a>(&'a [u64]);
+
+impl<'a> Entry<'a> {
+    pub fn time_ms(self) -> u64 {
+        self.0[0]
+    }
+
+    pub fn key(self) -> u64 {
+        self.0[1]
+    }
+
+    pub fn input(self) -> usize {
+        usize::from(self.0[2] as u8)
+    }
+
+    pub fn row(self) -> u64 {
+        self.0[2] >> INPUT_BITS
+    }
+
+    pub fn payload(self, bytes: usize) -> &'a [u8] {
+        &bytemuck::cast_slice(&self.0[HEAD_WORDS..])[..bytes]
+    }
+}
+
+pub struct Sorted {
+    /// The words of an entry.
+    width: usize,
+    pub rows: u64,
+    /// It tells one history from another.
+    pub checksum: u64,
+    file: Option<File>,
+    /// The words of each run in the file.
+    spilled: Vec<Range<usize>>,
+    /// The run after those.
+    last: Vec<u64>,
+}
+
+pub struct Sorter {
+    sorted: Sorted,
+    run_words_max: usize,
+}
+
+impl Sorter {
+    pub fn new(payload_bytes: usize, memory_bytes: usize) -> Self {
+        let width = HEAD_WORDS + payload_bytes.div_ceil(8);
+        let sorted = Sorted { width, rows: 0, checksum: 0, file: None, spilled: Vec::new(), last: Vec::new() };
+        Self { sorted, run_words_max: memory_bytes / 8 }
+    }
+
+    pub fn rows(&self) -> u64 {
+        self.sorted.rows
+    }
+
+    #[inline]
+    pub fn push(&mut self, time_ms: u64, key: u64, (input, row): (u8, u64), payload: &[u8]) -> Result<()> {
+        if self.sorted.last.len() >= self.run_words_max {
+            self.spill().map_err(unstorable)?;
+        }
+        let Sorted { width, rows, checksum, last, .. } = &mut self.sorted;
+        let start = last.len();
+        last.extend([time_ms, key, row << INPUT_BITS | u64::from(input)]);
+        last.resize(start + *width, 0);
+        bytemuck::cast_slice_mut(&mut last[start + HEAD_WORDS..])[..payload.len()].copy_from_slice(payload);
+        let mix = |sum: u64, word: &u64| (sum.rotate_left(23) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        (*rows, *checksum) = (*rows + 1, last[start..].iter().fold(*checksum, mix));
+        Ok(())
+    }
+
+    /// The entries of the run in memory, in order.
+    fn in_order(&self) -> impl Iterator<Item = &[u64]> {
+        let Sorted { width, last, .. } = &self.sorted;
+        let mut order = Vec::from_iter(last.iter().step_by(*width).copied().zip(0..));
+        order.sort_unstable();
+        order.into_iter().map(move |(_, at): (u64, usize)| &last[at * width..][..*width])
+    }
+
+    fn spill(&mut self) -> io::Result<()> {
+        let file = self.sorted.file.take().map_or_else(tempfile::tempfile, Ok)?;
+        let mut writer = BufWriter::with_capacity(CHUNK_WORDS * 8, file);
+        self.in_order().try_for_each(|entry| writer.write_all(bytemuck::cast_slice(entry)))?;
+        let Sorted { file, spilled, last, .. } = &mut self.sorted;
+        let start = spilled.last().map_or(0, |run| run.end);
+        *file = Some(writer.into_inner()?);
+        spilled.push(start..start + last.len());
+        last.clear();
+        Ok(())
+    }
+
+    pub fn finish(mut self) -> Result<Sorted> {
+        if self.sorted.file.is_some() {
+            self.spill().map_err(unstorable)?;
+        }
+        let last = self.in_order().flatten().copied().collect();
+        Ok(Sorted { last, ..self.sorted })
+    }
+}
+
+struct Run {
+    /// Its words in the file that are not read yet.
+    unread: Range<usize>,
+    chunk: Vec<u64>,
+    next: usize,
+}
+
+/// One pass over the entries.
+pub struct Cursor<'a> {
+    sorted: &'a Sorted,
+    runs: Vec<Run>,
+    /// The time of each run's next entry, with the run.
+    heads: BinaryHeap<Reverse<(u64, usize)>>,
+    /// The place in the run in memory, if there is no other.
+    next: usize,
+}
+
+impl Sorted {
+    pub fn cursor(&self) -> Result<Cursor<'_>> {
+        let runs = self.spilled.iter().map(|unread| Run { unread: unread.clone(), chunk: Vec::new(), next: 0 });
+        let (mut runs, mut heads) = (Vec::from_iter(runs), BinaryHeap::new());
+        for (at, run) in runs.iter_mut().enumerate() {
+            heads.extend(self.head_of(run)?.map(|time| Reverse((time, at))));
+        }
+        Ok(Cursor { sorted: self, runs, heads, next: 0 })
+    }
+
+    #[inline]
+    fn head_of(&self, run: &mut Run) -> Result<Option<u64>> {
+        if let Some(file) = self.file.as_ref().filter(|_| run.next == run.chunk.len()) {
+            run.chunk.resize(run.unread.len().min(CHUNK_WORDS / self.width * self.width), 0);
+            file.read_exact_at(bytemuck::cast_slice_mut(&mut run.chunk), run.unread.start as u64 * 8)
+                .map_err(unstorable)?;
+            (run.unread.start, run.next) = (run.unread.start + run.chunk.len(), 0);
+        }
+        Ok(run.chunk.get(run.next).copied())
+    }
+}
+
+impl Cursor<'_> {
+    #[inline]
+    pub fn peek(&self) -> Option<Entry<'_>> {
+        let (words, next) = match self.heads.peek() {
+            Some(&Reverse((_, at))) => (&self.runs[at].chunk, self.runs[at].next),
+            None => (&self.sorted.last, self.next),
+        };
+        words.get(next..next + self.sorted.width).map(Entry)
+    }
+
+    #[inline]
+    pub fn advance(&mut self) -> Result<()> {
+        let Some(mut head) = self.heads.peek_mut() else {
+            self.next += self.sorted.width;
+            return Ok(());
+        };
+        let run = &mut self.runs[head.0.1];
+        run.next += self.sorted.width;
+        match self.sorted.head_of(run)? {
+            Some(time) => head.0.0 = time,
+            None => _ = std::collections::binary_heap::PeekMut::pop(head),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,115 @@
+//! Gives a durable set its history, exactly once, and notes where that ends for a source that takes over.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ringfleet_client::event_time::{Rule, WARM_PRODUCER, watermark_kind};
+use ringfleet_client::{Producer, ProducerError, Record};
+use ringfleet_records::Rows;
+
+use super::{CHUNK_ROWS, Counts, History, Input, Options, invalid};
+use crate::connection::{Cluster, key_form};
+use crate::error::{Error, Kind, Result};
+use crate::pending::env;
+
+/// Rewinds in a row to the same position. It gives up at the bound.
+const FRUITLESS_REWINDS_MAX: u32 = 10;
+
+fn refused(error: ProducerError) -> Error {
+    Kind::Refused.because(format!("{error}; repeat the call to continue"))
+}
+
+struct Warming<'a> {
+    cluster: &'a Cluster,
+    producer: Producer,
+    history: &'a History,
+    /// A checksum of the history.
+    partition: u32,
+    watermark: Option<u16>,
+    rule: Rule,
+    counts: &'a Counts,
+}
+
+/// Returns the number of events.
+pub async fn warm(
+    cluster: &Cluster,
+    name: &str,
+    inputs: Vec<Input>,
+    options: Options,
+    counts: Arc<Counts>,
+) -> Result<u64> {
+    let set = cluster.set(name, cluster.timeout).await?;
+    let (keys, watermark) = (set.keys(key_form(&options.key_form)?), watermark_kind(&set.ty).map_err(invalid)?);
+    let producer = cluster.client()?.producer(name, WARM_PRODUCER, cluster.timeout).await;
+    let producer = producer.map_err(|error| Kind::Refused.because(error))?;
+    let (rule, until_ms, reading) =
+        (Rule::new(options.lateness_ms, options.every_ms), options.until_ms, counts.clone());
+    let history = env().run_blocking(move || History::read(&set.ty, inputs, (&options, &keys), &reading)).await?;
+    let partition =
+        ((history.sorted.checksum ^ until_ms.unwrap_or(0).wrapping_mul(0x9E37_79B9_7F4A_7C15)) >> 33) as u32;
+    if producer.partitions().iter().any(|known| *known != partition) {
+        let cause = format!("set {name} was warmed with another history; start it anew with `deploy(..., reset=True)`");
+        return Err(Kind::Refused.because(cause));
+    }
+    let mut warming = Warming { cluster, producer, history: &history, partition, watermark, rule, counts: &counts };
+    let (mut fruitless, mut failed, mut first) = (0, 0, None);
+    loop {
+        let (from, id) = (warming.producer.resume_position(partition), warming.producer.set());
+        let ended = warming.send(until_ms).await;
+        (failed, first) = (failed + warming.producer.counters().refused, first.or(warming.producer.poll_failed()));
+        let is_rolled_back = matches!(warming.producer.check(), Err(ProducerError::Rewind { .. }));
+        if ended.is_ok() || !is_rolled_back || fruitless == FRUITLESS_REWINDS_MAX {
+            ended?;
+            let failure =
+                first.map(|it| Kind::Actor.because(format!("{failed} of the events failed; the first: {it}")));
+            return failure.map_or(Ok(history.sorted.rows), Err);
+        }
+        warming.producer.rewind(cluster.timeout).await.map_err(refused)?;
+        if warming.producer.set() != id {
+            return Err(Kind::Refused.because("the set was deleted, and another one has its name now"));
+        }
+        fruitless = if warming.producer.resume_position(partition) > from { 0 } else { fruitless + 1 };
+    }
+}
+
+impl Warming<'_> {
+    async fn send(&mut self, until_ms: Option<u64>) -> Result<()> {
+        let (history, mut horizon) = (self.history, self.rule.horizon(0));
+        let (mut cursor, mut position) = (history.sorted.cursor()?, 0);
+        let (mut rows, mut kinds) = (Rows::new(), Vec::new());
+        while let Some(event) = cursor.peek() {
+            if event.time_ms() >= horizon || rows.len() == CHUNK_ROWS {
+                position = self.send_rows(position, &mut rows, &mut kinds).await?;
+            }
+            if event.time_ms() >= horizon {
+                let mark = self.rule.watermark_of(event.time_ms());
+                horizon = self.rule.horizon(mark);
+                self.producer.send_watermark(self.watermark, mark).await.map_err(refused)?;
+            }
+            let (kind, bytes) = history.messages[event.input()];
+            rows.push(event.key(), event.payload(bytes));
+            kinds.push(kind);
+            cursor.advance()?;
+        }
+        self.send_rows(position, &mut rows, &mut kinds).await?;
+        let Some(until_ms) = until_ms else { return self.producer.flush().await.map_err(refused) };
+        self.producer.send_watermark(self.watermark, until_ms).await.map_err(refused)?;
+        self.producer.end_history(until_ms).await.map_err(refused)
+    }
+
+    /// Takes the rows, and returns the position after them.
+    async fn send_rows(&mut self, first: u64, rows: &mut Rows, kinds: &mut Vec<u16>) -> Result<u64> {
+        let texts = Vec::from_iter(rows.iter().map_while(|(key, _)| self.history.texts.get(&key)));
+        if !texts.is_empty() {
+            self.producer.name_keys(&texts, self.cluster.timeout).await?;
+        }
+        let records = (first..).zip(rows.iter().zip(kinds.drain(..)));
+        let records = Vec::from_iter(records.map(|(at, ((key, payload), kind))| Record::new(at, key, kind, payload)));
+        self.producer.send(self.partition, &records).await.map_err(refused)?;
+        let next = first + rows.len() as u64;
+        rows.clear();
+        self.counts.handled.store(next, Ordering::Relaxed);
+        tokio::task::yield_now().await;
+        Ok(next)
+    }
+}

@@ -1,0 +1,160 @@
+//! Tells from Arrow batches, with watermarks between them if they have event time.
+
+use std::ops::Range;
+use std::pin::pin;
+use std::time::Duration;
+
+use arrow_array::RecordBatchReader;
+use arrow_array::ffi_stream::RecordBatchStreamReader;
+use pyo3::prelude::*;
+use ringfleet_client::Tell;
+use ringfleet_client::event_time::{END_MS, Fate, Pacer, Rule, Step, Stored, Supply, watermark_kind};
+use ringfleet_config::by_name::NamedSet;
+use ringfleet_records::arrow::{BatchBuilder, BatchEncoder};
+use ringfleet_records::{KeyForm, Rows, TimeField};
+
+use crate::arrow::Batches;
+use crate::connection::Cluster;
+use crate::error::{Error, Kind, Result};
+use crate::pending::env;
+
+/// Rows that are encoded at a time.
+const CHUNK_ROWS: usize = 4096;
+
+/// `_event_time.Timing`
+#[derive(FromPyObject)]
+pub struct Timing {
+    field: String,
+    lateness_ms: u64,
+    every_ms: Option<u64>,
+    idle_after_ms: u64,
+    keep_open: bool,
+}
+
+struct Paced {
+    field: TimeField,
+    pacer: Pacer<Rows>,
+    /// That of the actors' message `Watermark`.
+    kind: Option<u16>,
+    late: BatchBuilder,
+}
+
+struct Sender<'a> {
+    cluster: &'a Cluster,
+    set: &'a NamedSet,
+    kind: u16,
+    sent: usize,
+}
+
+/// Sends one message per row and waits until all are handled. At a bad row it stops, with exactly the rows before it sent.
+///
+/// Returns how many were sent, and with event time those that were late.
+pub async fn tell(
+    cluster: &Cluster,
+    (set, message): (&NamedSet, &str),
+    mut reader: RecordBatchStreamReader,
+    (key_column, form): (&str, KeyForm),
+    timing: Option<Timing>,
+) -> Result<(usize, Option<Batches>)> {
+    let ((kind, layout), invalid) = (set.handled(message)?, |cause| Kind::Invalid.because(cause));
+    let encoder = BatchEncoder::new(&layout, &reader.schema(), key_column, &set.keys(form));
+    let mut encoder = encoder.map_err(|error| Kind::Invalid.because(error))?;
+    let mut paced = match &timing {
+        None => None,
+        Some(timing) => Some(Paced {
+            field: layout.time_field(&timing.field).map_err(invalid)?,
+            pacer: Pacer::new(Rule::new(timing.lateness_ms, timing.every_ms), 1),
+            kind: watermark_kind(&set.ty).map_err(invalid)?,
+            late: BatchBuilder::new(&layout, set.key_type.has_texts()),
+        }),
+    };
+    let idle_after =
+        timing.as_ref().map_or(Duration::from_secs(60), |it| Duration::from_millis(it.idle_after_ms.max(1)));
+    let (mut sender, mut rows) = (Sender { cluster, set, kind, sent: 0 }, Rows::new());
+    let failure = 'all: loop {
+        // The producer may block, or take the GIL.
+        let batch;
+        let mut reading = pin!(env().run_blocking(move || (reader.next(), reader)));
+        (batch, reader) = loop {
+            match env().timeout(idle_after, &mut reading).await {
+                Ok(read) => break read,
+                Err(_) => sender.pace(paced.as_mut(), Supply::Quiet).await?,
+            }
+        };
+        let batch = match batch {
+            Some(Ok(batch)) => batch,
+            end => break end.and_then(|it| it.err()).map(|error| error.to_string()),
+        };
+        for start in (0..batch.num_rows()).step_by(CHUNK_ROWS) {
+            rows.clear();
+            let chunk = batch.slice(start, CHUNK_ROWS.min(batch.num_rows() - start));
+            let failure = encoder.encode(&chunk, &mut rows).err();
+            match &mut paced {
+                Some(paced) => {
+                    let times = paced.field.of(&rows);
+                    paced.pacer.push(0, std::mem::take(&mut rows), times);
+                    sender.pace(Some(paced), Supply::More).await?;
+                }
+                None => sender.send(&rows, 0..rows.len()).await?,
+            }
+            if let Some(cause) = failure {
+                break 'all Some(cause.to_string());
+            }
+            // Lets Ctrl-C and cancellation in, even if the window never fills.
+            tokio::task::yield_now().await;
+        }
+    };
+    sender.pace(paced.as_mut(), Supply::Ended).await?;
+    if let Some(cause) = failure {
+        return Err(sender.bad_row(Kind::Invalid.because(cause)));
+    }
+    if let Some(paced) = paced.as_ref().filter(|_| timing.is_some_and(|it| !it.keep_open)) {
+        sender.send_watermark(paced.kind, END_MS).await?;
+    }
+    cluster.flush().await?;
+    Ok((sender.sent, paced.map(|mut it| Batches { schema: it.late.schema(), batches: vec![it.late.finish()] })))
+}
+
+impl Sender<'_> {
+    fn bad_row(&self, Error { kind, message }: Error) -> Error {
+        kind.because(format!("{message}; the {} rows before it were sent", self.sent))
+    }
+
+    fn busy(&self, more: usize) -> Error {
+        let (sent, most) = (self.sent, self.sent + more);
+        Kind::UnknownOutcome.because(format!("the cluster stayed busy; the first {sent} to {most} rows are queued"))
+    }
+
+    async fn send(&mut self, rows: &Rows, range: Range<usize>) -> Result<()> {
+        let (Cluster { session, timeout, .. }, set, kind) = (self.cluster, self.set.id(), self.kind);
+        let texts = Vec::from_iter(range.clone().map_while(|at| rows.text(at)));
+        let refusal = if texts.is_empty() { None } else { session.name_keys(set, &texts, *timeout).await.err() };
+        let named = range.take(refusal.as_ref().map_or(usize::MAX, |error| error.position().unwrap_or(0)));
+        let tells = Vec::from_iter(named.map(|at| rows.row(at)).map(|(key, payload)| Tell { set, key, kind, payload }));
+        env().timeout(*timeout, session.tell_many(&tells)).await.map_err(|_| self.busy(tells.len()))??;
+        self.sent += tells.len();
+        refusal.map_or(Ok(()), |error| Err(self.bad_row(error.into())))
+    }
+
+    async fn send_watermark(&self, kind: Option<u16>, time_ms: u64) -> Result<()> {
+        let (Some(kind), time) = (kind, time_ms.to_le_bytes()) else { return Ok(()) };
+        let sending = self.cluster.session.broadcast(self.set.id(), kind, &time);
+        Ok(env().timeout(self.cluster.timeout, sending).await.map_err(|_| self.busy(0))??)
+    }
+
+    async fn pace(&mut self, paced: Option<&mut Paced>, supply: Supply) -> Result<()> {
+        let Some(Paced { pacer, kind, late, .. }) = paced else { return Ok(()) };
+        pacer.set_supply(0, supply);
+        for step in pacer.plan(env().wall_ms(), |_, _| Stored::default()) {
+            match step {
+                Step::Rows(rows, range, Fate::OnTime) => self.send(&rows, range).await?,
+                Step::Rows(rows, mut range, _) => range
+                    .try_for_each(|at| late.push(rows.row(at).0, rows.text(at), rows.row(at).1))
+                    .map_err(|error| Kind::Invalid.because(error))?,
+                Step::Watermark(time_ms) => self.send_watermark(*kind, time_ms).await?,
+                Step::Done(_) => {}
+            }
+        }
+        Ok(())
+    }
+}

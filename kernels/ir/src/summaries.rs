@@ -1,0 +1,161 @@
+//! Windows, sketches and alarms: fields of a state that summarise events in a fixed size. `docs/develop/windows.md` is the manual.
+//!
+//! Each kind is written once, as an `impl` in the handler language. `#[summary]` reads that text for devices, with `self.size` and
+//! the kind's two settings as constants. This crate compiles it for the host, where they are fields, for exports and for CPython.
+//! So a method must neither fault nor panic, whatever the bytes of its state are.
+//!
+//! In a layout, a summary is a struct with one field whose name is its [`Spec`]. Other settings thus make another layout.
+
+/// Declares the state of a kind: its settings, its numbers, its arrays by descending alignment, and its public methods.
+macro_rules! kind {
+    (
+        $(#[$doc:meta])*
+        $name:ident($a:ident, $b:ident) { $($number:ident: $number_ty:ident),*; $($array:ident: $element:ident),* }
+        $($method:ident($($arg:ident),*))*
+    ) => {
+        $(#[$doc])*
+        #[allow(dead_code, reason = "not every kind has settings")]
+        pub(super) struct $name {
+            size: usize,
+            $a: u64,
+            $b: u64,
+            $($number: $number_ty,)*
+            $($array: Vec<$element>,)*
+        }
+
+        impl $name {
+            pub(super) const FIELDS: &[super::Field] = &[
+                $(super::Field { name: stringify!($number), ty: stringify!($number_ty), is_array: false },)*
+                $(super::Field { name: stringify!($array), ty: stringify!($element), is_array: true },)*
+            ];
+
+            pub(super) fn read(spec: super::Spec, mut bytes: &[u8]) -> Self {
+                Self {
+                    size: spec.size,
+                    $a: spec.settings[0],
+                    $b: spec.settings[1],
+                    $($number: super::words::take(&mut bytes),)*
+                    $($array: (0..spec.size).map(|_| super::words::take(&mut bytes)).collect(),)*
+                }
+            }
+
+            pub(super) fn call(spec: super::Spec, mut bytes: &mut [u8], method: &str, args: &[u64]) -> Option<u64> {
+                let mut state = Self::read(spec, bytes);
+                let result = match (method, args) {
+                    $((stringify!($method), &[$($arg),*]) => {
+                        super::words::Word::bits(state.$method($(super::words::Word::of($arg)),*))
+                    })*
+                    _ => return None,
+                };
+                $(super::words::put(&mut bytes, state.$number);)*
+                $(state.$array.iter().for_each(|element| super::words::put(&mut bytes, *element));)*
+                Some(result)
+            }
+        }
+    };
+}
+
+mod alarm;
+mod decay;
+mod distinct;
+mod last;
+mod map;
+mod quantiles;
+mod readable;
+mod sliding;
+mod spec;
+#[cfg(test)]
+mod tests;
+mod top;
+mod words;
+
+pub use self::readable::Reading;
+pub use self::spec::{Spec, duration_ms};
+
+/// What a summary keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Statistics over a sliding or tumbling window.
+    Window,
+    /// A sum that fades.
+    Decay,
+    /// The latest values.
+    Last,
+    /// The number of distinct items.
+    Distinct,
+    /// A distribution.
+    Quantiles,
+    /// The heaviest keys.
+    Top,
+    /// A number for each of a few keys.
+    Map,
+    /// A time that a watermark will reach.
+    Alarm,
+}
+
+/// A field of a kind's state.
+#[derive(Clone, Copy, Debug)]
+pub struct Field {
+    /// Its name.
+    pub name: &'static str,
+    /// The Rust name of its type, or of its elements'.
+    pub ty: &'static str,
+    /// Whether it has [`Spec::size`] elements.
+    pub is_array: bool,
+}
+
+/// All that is known of a kind.
+#[derive(Debug)]
+pub struct Definition {
+    /// The first word of a [`Spec`].
+    pub name: &'static str,
+    /// Its file, which ends with its `impl`.
+    pub text: &'static str,
+    /// What the text calls the two settings.
+    pub settings: [&'static str; 2],
+    /// Its state.
+    pub fields: &'static [Field],
+    call: fn(Spec, &mut [u8], &str, &[u64]) -> Option<u64>,
+}
+
+impl Kind {
+    /// All of them.
+    pub const ALL: [Self; 8] =
+        [Self::Window, Self::Decay, Self::Last, Self::Distinct, Self::Quantiles, Self::Top, Self::Map, Self::Alarm];
+
+    /// Its text and its state.
+    #[must_use]
+    pub fn definition(self) -> Definition {
+        macro_rules! of {
+            ($name:literal, $ty:ty, $a:literal, $b:literal) => {
+                Definition {
+                    name: $name,
+                    text: include_str!(concat!("summaries/", $name, ".rs")),
+                    settings: [$a, $b],
+                    fields: <$ty>::FIELDS,
+                    call: <$ty>::call,
+                }
+            };
+        }
+        match self {
+            Self::Window => of!("sliding", sliding::Window, "width_ms", "span"),
+            Self::Decay => of!("decay", decay::Decay, "half_life_ms", ""),
+            Self::Last => of!("last", last::Last, "", ""),
+            Self::Distinct => of!("distinct", distinct::Distinct, "", ""),
+            Self::Quantiles => of!("quantiles", quantiles::Quantiles, "shift", "negatives"),
+            Self::Top => of!("top", top::Top, "", ""),
+            Self::Map => of!("map", map::Map, "", ""),
+            Self::Alarm => of!("alarm", alarm::Alarm, "", ""),
+        }
+    }
+}
+
+impl Spec {
+    /// Runs a method on the host. Its arguments and its result are the bits of numbers. `None` if there is no such method.
+    ///
+    /// # Panics
+    /// If `state` is shorter than [`Spec::bytes`].
+    pub fn call(self, state: &mut [u8], method: &str, args: &[u64]) -> Option<u64> {
+        (self.kind.definition().call)(self, state, method, args)
+    }
+}

@@ -1,0 +1,83 @@
+//! What `describe actor` and exports show in place of a summary's state.
+
+use super::alarm::Alarm;
+use super::decay::Decay;
+use super::distinct::Distinct;
+use super::last::Last;
+use super::map::Map;
+use super::quantiles::Quantiles;
+use super::sliding::Window;
+use super::top::Top;
+use super::{Kind, Spec};
+
+/// One result of a summary.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Reading {
+    /// A count, a key or a time.
+    Whole(u64),
+    /// Any other number.
+    Number(f64),
+    /// Whether something holds.
+    Flag(bool),
+    /// The names of two numbers, and at most [`Spec::size`] pairs of them.
+    Numbers([&'static str; 2], Vec<(u64, f64)>),
+    /// The same, if both are whole.
+    Wholes([&'static str; 2], Vec<(u64, u64)>),
+}
+
+impl Spec {
+    /// The results of a state, by name. Those of windows are as of its latest event.
+    ///
+    /// # Panics
+    /// If `state` is shorter than [`Spec::bytes`].
+    #[must_use]
+    pub fn readings(self, state: &[u8]) -> Vec<(&'static str, Reading)> {
+        use Reading::{Flag, Number, Numbers, Whole, Wholes};
+        match self.kind {
+            Kind::Window => {
+                let it = Window::read(self, state);
+                let at_ms = it.end_ms() - 1;
+                vec![
+                    ("end_ms", Whole(it.end_ms())),
+                    ("count", Whole(it.count(at_ms))),
+                    ("sum", Number(it.sum(at_ms))),
+                    ("mean", Number(it.mean(at_ms))),
+                    ("variance", Number(it.variance(at_ms))),
+                    ("minimum", Number(it.minimum(at_ms))),
+                    ("maximum", Number(it.maximum(at_ms))),
+                ]
+            }
+            Kind::Decay => {
+                let it = Decay::read(self, state);
+                let numbers = [("sum", it.sum(0)), ("weight", it.weight(0)), ("mean", it.mean())];
+                [("end_ms", Whole(it.end_ms()))].into_iter().chain(numbers.map(|(name, x)| (name, Number(x)))).collect()
+            }
+            Kind::Last => {
+                let it = Last::read(self, state);
+                let entries = (0..it.count()).map(|age| (it.time_ms(age), it.value(age)));
+                vec![("entries", Numbers(["time_ms", "value"], entries.collect()))]
+            }
+            Kind::Distinct => vec![("estimate", Number(Distinct::read(self, state).estimate()))],
+            Kind::Quantiles => {
+                let it = Quantiles::read(self, state);
+                let shares = [("minimum", 0.0), ("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("maximum", 1.0)];
+                let quantiles = shares.map(|(name, q)| (name, Number(it.quantile(q))));
+                [("count", Whole(it.count()))].into_iter().chain(quantiles).collect()
+            }
+            Kind::Top => {
+                let it = Top::read(self, state);
+                let entries = (0..it.count()).map(|rank| (it.key(rank), it.weight(rank)));
+                vec![("entries", Wholes(["key", "weight"], entries.collect()))]
+            }
+            Kind::Map => {
+                let it = Map::read(self, state);
+                let entries = (0..it.count()).map(|at| (it.key(at), it.value(at)));
+                vec![("entries", Numbers(["key", "value"], entries.collect()))]
+            }
+            Kind::Alarm => {
+                let it = Alarm::read(self, state);
+                vec![("is_set", Flag(it.is_set())), ("time_ms", Whole(it.time_ms()))]
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! A ring of `size` buckets of event time, of which `span` make a window. Bucket `b` has the times from `b * width_ms` on.
+
+kind! {
+    /// `squares` are the sums of squared distances from each bucket's mean.
+    Window(width_ms, span) { newest: u64; sums: f64, squares: f64, lows: f64, highs: f64, counts: u32 }
+    add(at_ms, value) count(at_ms) sum(at_ms) mean(at_ms) variance(at_ms) minimum(at_ms) maximum(at_ms) covers(at_ms) end_ms() reset()
+}
+
+impl Window {
+    /// Counts an event in its bucket. Returns false if that has left the ring. A value that is not finite is skipped.
+    pub fn add(&mut self, at_ms: u64, value: f64) -> bool {
+        let bucket = at_ms / self.width_ms;
+        if bucket > self.newest {
+            for step in 0..self.size as u64 {
+                if step == bucket - self.newest {
+                    break;
+                }
+                let slot = ((bucket - step) % self.size as u64) as usize;
+                self.counts[slot] = 0;
+                self.sums[slot] = 0.0;
+            }
+            self.newest = bucket;
+        }
+        if self.newest - bucket >= self.size as u64 {
+            return false;
+        }
+        if !value.is_finite() {
+            return true;
+        }
+        let slot = (bucket % self.size as u64) as usize;
+        let before = self.counts[slot];
+        if before == 0 {
+            self.squares[slot] = 0.0;
+            self.lows[slot] = value;
+            self.highs[slot] = value;
+        } else {
+            let distance = value - self.sums[slot] / before as f64;
+            self.squares[slot] += distance * distance * (before as f64 / (before as f64 + 1.0));
+            if value < self.lows[slot] {
+                self.lows[slot] = value;
+            }
+            if value > self.highs[slot] {
+                self.highs[slot] = value;
+            }
+        }
+        self.counts[slot] = before.saturating_add(1);
+        self.sums[slot] += value;
+        true
+    }
+
+    /// The slot of the window's oldest bucket in the ring, and how many follow from there.
+    fn reach(&self, at_ms: u64) -> (usize, u64) {
+        let last = at_ms / self.width_ms;
+        let first = last.saturating_sub(self.span - 1).max(self.newest.saturating_sub(self.size as u64 - 1));
+        ((first % self.size as u64) as usize, last.min(self.newest).saturating_add(1).saturating_sub(first))
+    }
+
+    /// The events in the window that ends with the bucket of this time.
+    pub fn count(&self, at_ms: u64) -> u64 {
+        let (mut slot, buckets) = self.reach(at_ms);
+        let mut count = 0_u64;
+        for step in 0..self.span {
+            if step == buckets {
+                break;
+            }
+            count += self.counts[slot] as u64;
+            slot = if slot + 1 == self.size { 0 } else { slot + 1 };
+        }
+        count
+    }
+
+    /// The sum of their values.
+    pub fn sum(&self, at_ms: u64) -> f64 {
+        let (mut slot, buckets) = self.reach(at_ms);
+        let mut sum = 0.0_f64;
+        for step in 0..self.span {
+            if step == buckets {
+                break;
+            }
+            sum += self.sums[slot];
+            slot = if slot + 1 == self.size { 0 } else { slot + 1 };
+        }
+        sum
+    }
+
+    /// Their mean, or NaN if there is none.
+    pub fn mean(&self, at_ms: u64) -> f64 {
+        self.sum(at_ms) / self.count(at_ms) as f64
+    }
+
+    /// Their sample variance, or NaN if there are fewer than two.
+    pub fn variance(&self, at_ms: u64) -> f64 {
+        let count = self.count(at_ms) as f64;
+        if count < 2.0 {
+            return f64::NAN;
+        }
+        let mean = self.sum(at_ms) / count;
+        let (mut slot, buckets) = self.reach(at_ms);
+        let mut squares = 0.0_f64;
+        for step in 0..self.span {
+            if step == buckets {
+                break;
+            }
+            if self.counts[slot] > 0 {
+                let distance = self.sums[slot] / self.counts[slot] as f64 - mean;
+                squares += self.squares[slot] + distance * distance * self.counts[slot] as f64;
+            }
+            slot = if slot + 1 == self.size { 0 } else { slot + 1 };
+        }
+        squares / (count - 1.0)
+    }
+
+    /// The least, or NaN.
+    pub fn minimum(&self, at_ms: u64) -> f64 {
+        let (mut slot, buckets) = self.reach(at_ms);
+        let mut low = f64::INFINITY;
+        for step in 0..self.span {
+            if step == buckets {
+                break;
+            }
+            if self.counts[slot] > 0 && self.lows[slot] < low {
+                low = self.lows[slot];
+            }
+            slot = if slot + 1 == self.size { 0 } else { slot + 1 };
+        }
+        if low == f64::INFINITY { f64::NAN } else { low }
+    }
+
+    /// The greatest, or NaN.
+    pub fn maximum(&self, at_ms: u64) -> f64 {
+        let (mut slot, buckets) = self.reach(at_ms);
+        let mut high = f64::NEG_INFINITY;
+        for step in 0..self.span {
+            if step == buckets {
+                break;
+            }
+            if self.counts[slot] > 0 && self.highs[slot] > high {
+                high = self.highs[slot];
+            }
+            slot = if slot + 1 == self.size { 0 } else { slot + 1 };
+        }
+        if high == f64::NEG_INFINITY { f64::NAN } else { high }
+    }
+
+    /// Whether the ring still has every bucket of the window at this time.
+    pub fn covers(&self, at_ms: u64) -> bool {
+        (at_ms / self.width_ms).saturating_sub(self.span - 1) >= self.newest.saturating_sub(self.size as u64 - 1)
+    }
+
+    /// The end of the bucket of the latest event.
+    pub fn end_ms(&self) -> u64 {
+        self.newest.saturating_add(1).saturating_mul(self.width_ms)
+    }
+
+    /// Forgets every event.
+    pub fn reset(&mut self) {
+        self.newest = 0;
+        for slot in 0..self.size {
+            self.counts[slot] = 0;
+            self.sums[slot] = 0.0;
+        }
+    }
+}
