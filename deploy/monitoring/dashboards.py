@@ -439,6 +439,7 @@ CONNECTORS = Board(
             by("connector", rate("@connector_blocked_seconds_total")),
         ),
         Panel("Retries", "cps", "Restarts after a failure.", by("connector", rate("@connector_retries_total"))),
+        Panel("Watermark lag", "s", "How far event time is behind the clock.", by("connector", "@connector_watermark_lag_seconds")),
     ],
     ("connector", "ringfleet_connector_state"),
 )

@@ -55,6 +55,8 @@ def main() -> int:
         "ringfleet_profile_copy_": args.gpus,
         # Only a GPU in safe mode has this series.
         "ringfleet_gpu_safe_mode_info": False,
+        # Only a source with event time has this one.
+        "ringfleet_connector_watermark_": False,
     }
     wanted = (text for text in expressions() if all(is_on or name not in text for name, is_on in optional.items()))
     queries = sorted({re.sub(r"\$\w+", lambda name: values[name[0]], text) for text in wanted})

@@ -153,6 +153,7 @@ class Read:
 @rf.message
 class Count:
     total: int
+    adds: rf.u64
 
 @rf.actor("relay")
 class Relay:
