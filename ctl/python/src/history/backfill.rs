@@ -1,26 +1,21 @@
 //! Runs an actor type over a history, and asks it for each label's features at the label's time.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use pyo3::prelude::*;
-use ringfleet_abi::limits::MESSAGE_BYTES_MAX;
 use ringfleet_actor::loaded::{ActorType, Loaded, interpret};
 use ringfleet_client::event_time::{Rule, watermark_kind};
-use ringfleet_proto::control::TypeReport;
-use ringfleet_records::arrow::{BatchBuilder, BatchEncoder};
-use ringfleet_records::{KeyForm, Keys, Layout};
+use ringfleet_records::arrow::BatchEncoder;
+use ringfleet_records::{KeyForm, Keys};
 
-use super::replay::{self, Failure, Replay};
+use super::lanes::Job;
+use super::replay::{self, Replay};
 use super::{Counts, History, Input, Meter, Options, handled, input, invalid};
 use crate::arrow::Batches;
 use crate::connection::key_form;
-use crate::error::{Error, Kind, Result};
+use crate::error::Result;
 use crate::pending::{Output, Pending, env};
 use crate::tables;
-
-/// Rows between two looks at the meter, and in one batch of the result.
-const BATCH_ROWS: usize = 1 << 16;
 
 /// The name of a table, and its content with the options of its import.
 type Table = (String, Option<(tables::Source, ringfleet_tables::ImportOptions)>);
@@ -98,92 +93,9 @@ fn run(
         data.extend(content.map(|(source, options)| source.into_data(&table, &options)).transpose()?);
     }
     let keys = Keys::new(key_form(&options.key_form)?, &ty.name).with_option("key_form=");
-    let events = History::read(&ty, events, (options, &keys), counts)?;
-    let labels = History::read(&ty, vec![labels], (options, &keys), counts)?;
+    let read = |inputs| History::read(&ty, inputs, (options, &keys), counts);
+    let (events, labels) = (read(events)?, read(vec![labels])?);
     let marks = watermark.map(|kind| (kind, Rule::new(options.lateness_ms, options.every_ms)));
-    answer(&ty, Replay::new(loaded, data), (&events, &labels), marks, counts)?.into_batches(&ty)
-}
-
-/// The reply to each label, in the order of their rows.
-#[derive(Default)]
-struct Replies {
-    kind: Option<u16>,
-    bytes: usize,
-    all: Vec<u8>,
-    rows: usize,
-}
-
-fn failed(ty: &TypeReport, (key, time_ms): (u64, u64), (fault, site): Failure) -> Error {
-    let at = ty.fault_location(site).map(|line| format!(" at {line}")).unwrap_or_default();
-    Kind::Actor
-        .because(format!("the actor with key {key} has failed ({fault}){at}, with a message of the time {time_ms}"))
-}
-
-fn answer(
-    ty: &TypeReport,
-    mut replay: Replay,
-    (events, labels): (&History, &History),
-    marks: Option<(u16, Rule)>,
-    counts: &Counts,
-) -> Result<Replies> {
-    let (mut next_event, mut next_label) = (events.sorted.cursor()?, labels.sorted.cursor()?);
-    let mut replies = Replies { rows: labels.sorted.rows as usize, ..Replies::default() };
-    let (mut horizon, mut buffer) = (marks.map_or(u64::MAX, |(_, rule)| rule.horizon(0)), [0; MESSAGE_BYTES_MAX]);
-    for step in 0.. {
-        if step % BATCH_ROWS == 0 {
-            counts.handled.store(step as u64, Ordering::Relaxed);
-            counts.check()?;
-        }
-        let Some(label) = next_label.peek() else { break };
-        // A label does not see the events of its own time.
-        if let Some(event) = next_event.peek().filter(|event| event.time_ms() < label.time_ms()) {
-            let ((kind, bytes), time_ms) = (events.messages[event.input()], event.time_ms());
-            if let Some((kind, rule)) = marks.filter(|_| time_ms >= horizon) {
-                let mark = rule.watermark_of(time_ms);
-                horizon = rule.horizon(mark);
-                replay.broadcast(kind, &mark.to_le_bytes()).map_err(|(key, it)| failed(ty, (key, mark), it))?;
-            }
-            replay
-                .tell(event.key(), kind, event.payload(bytes))
-                .map_err(|it| failed(ty, (event.key(), time_ms), it))?;
-            next_event.advance()?;
-            continue;
-        }
-        let ((kind, bytes), row) = (labels.messages[0], label.row() as usize);
-        let asked = replay.ask(label.key(), kind, label.payload(bytes));
-        let mut slots = asked.map_err(|it| failed(ty, (label.key(), label.time_ms()), it))?.peekable();
-        let kind = slots.peek().map(|first| first.kind);
-        let reply =
-            ringfleet_abi::slots::join(slots, &mut buffer).filter(|_| replies.kind.is_none() || replies.kind == kind);
-        let reply = reply.ok_or_else(|| {
-            Kind::Actor.because(format!("label {} got no reply, or another message than the labels before it", row + 1))
-        })?;
-        if replies.kind.is_none() {
-            (replies.kind, replies.bytes, replies.all) = (kind, reply.len(), vec![0; reply.len() * replies.rows]);
-        }
-        replies.all[row * reply.len()..][..reply.len()].copy_from_slice(reply);
-        next_label.advance()?;
-    }
-    counts.handled.store(counts.read.load(Ordering::Relaxed), Ordering::Relaxed);
-    Ok(replies)
-}
-
-impl Replies {
-    fn into_batches(mut self, ty: &TypeReport) -> Result<Batches> {
-        let message = ty.replies.iter().chain(&ty.handles).find(|message| Some(message.kind) == self.kind);
-        let layout = Layout::of_message(ty, message.ok_or_else(|| invalid("there are no labels"))?);
-        let (mut builder, mut batches) = (BatchBuilder::new(&layout, false), Vec::new());
-        let without_key = Vec::from_iter(1..builder.schema().fields().len());
-        // From the end, so that the replies are freed as the batches are built.
-        for first in (0..self.rows).step_by(BATCH_ROWS).rev() {
-            for row in first..self.rows.min(first + BATCH_ROWS) {
-                builder.push(0, None, &self.all[row * self.bytes..][..self.bytes]).map_err(invalid)?;
-            }
-            batches.push(builder.finish().project(&without_key).map_err(invalid)?);
-            self.all.truncate(first * self.bytes);
-            self.all.shrink_to_fit();
-        }
-        batches.reverse();
-        Ok(Batches { schema: batches[0].schema(), batches })
-    }
+    Job { ty: &ty, events: &events, labels: &labels, marks, counts }
+        .answer(|| Replay::new(loaded.clone(), data.clone()))
 }
