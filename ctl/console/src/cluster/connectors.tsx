@@ -27,7 +27,7 @@ const COLUMNS: Column<Connector>[] = [
 const EVENT_TIME: Column<Connector>[] = [
   {
     title: "Watermark",
-    value: (it) => it.watermark_ms ?? 0,
+    value: (it) => Number(it.watermark_ms ?? 0),
     show: (it) => (it.watermark_ms === null ? "–" : new Date(Math.min(Number(it.watermark_ms), DATE_MS_MAX)).toISOString()),
   },
   figure("Behind, s", (it) => (it.watermark_lag_ms === null ? null : Math.round(Number(it.watermark_lag_ms) / 1000))),
