@@ -180,3 +180,19 @@ def test_sql_joins_sets_with_each_other_and_with_frames(operator):
     ]:
         with pytest.raises(rf.InvalidError, match=cause):
             operator.sql(text)
+
+
+def test_nan_in_a_list_of_a_frame_is_a_value():
+    @rf.message
+    class Row:
+        at_ms: int
+        values: rf.Fixed[list[float], 2]
+
+    @rf.actor("mirror")
+    class Mirror:
+        def on_row(self, m: Row, ctx):
+            ctx.reply(m)
+
+    rows = pd.DataFrame({"key": 0, "at_ms": 1, "values": [np.array([np.nan, 1.0]), [2.0, np.nan]]})
+    found = rf.backfill(Mirror, {}, Row, rows, time="at_ms").to_pandas()["values"]
+    assert np.array_equal(np.stack(found), [[np.nan, 1], [2, np.nan]], equal_nan=True)

@@ -28,7 +28,8 @@ async def run(local, postings, is_python, kills):
             await cluster.put_table("txmon.rules", pd.DataFrame([dataclasses.asdict(names["Rules"](**changes))]))
 
         async def change():
-            await put_rules(**({} if is_python else {"velocity_count": STRICTER}))
+            # An alert names the version of the table, so both get a new one. The new code must not read this number.
+            await put_rules(velocity_count=1000 if is_python else STRICTER)
             if is_python:
                 edited = load(ledger.EXAMPLE.read_text().replace(RULE, f"within.count > {STRICTER}"))
                 assert await cluster.deploy(edited["Account"]) == 2

@@ -68,9 +68,9 @@ fn every_way_to_run_them_gives_the_same_bits() {
         window("add", &[at_ms, value.to_bits()]);
         let (mean, variance) = (window("mean", &[at_ms]), window("variance", &[at_ms]));
         on_host("decay_1_30_0", &mut host[fading..], "add", &[at_ms, mean]);
-        on_host("quantiles_197_48_90", &mut host[spread..], "add", &[value.to_bits()]);
+        on_host("quantiles_196_48_90", &mut host[spread..], "add", &[value.to_bits()]);
         let sum = on_host("decay_1_30_0", &mut host[fading..], "sum", &[at_ms]);
-        let median = on_host("quantiles_197_48_90", &mut host[spread..], "quantile", &[0.5_f64.to_bits()]);
+        let median = on_host("quantiles_196_48_90", &mut host[spread..], "quantile", &[0.5_f64.to_bits()]);
         host[results..].copy_from_slice(&[variance, sum, median].map(u64::to_le_bytes).concat());
         assert_eq!(native.bytes_mut()[..host.len()], host, "step {step}");
         assert_eq!(interpreted.bytes_mut()[..host.len()], host, "step {step}");

@@ -118,6 +118,12 @@ def _pandas_columns(frame: Any) -> list[tuple[str, Any]]:
     return columns
 
 
+def _has_floats(kind: Any) -> bool:
+    import pyarrow
+
+    return pyarrow.types.is_floating(kind) or any(_has_floats(kind.field(at).type) for at in range(kind.num_fields))
+
+
 def _from_pandas(frame: Any, used: list[int]) -> Any:
     import pyarrow
 
@@ -127,7 +133,14 @@ def _from_pandas(frame: Any, used: list[int]) -> Any:
         # In a NumPy float column NaN is a value. Elsewhere it stands for a missing one.
         is_float = is_a(column.dtype, "numpy", "dtype") and column.dtype.kind == "f"
         try:
-            arrays.append(pyarrow.array(column, from_pandas=not is_float))
+            array = pyarrow.array(column, from_pandas=not is_float)
+            if column.dtype == object and pyarrow.types.is_nested(array.type) and _has_floats(array.type):
+                # Inside a list or a dict it is a value too.
+                cells = [
+                    None if is_null else it for it, is_null in zip(column, array.is_null().to_pylist(), strict=True)
+                ]
+                array = pyarrow.array(cells, array.type, from_pandas=False)
+            arrays.append(array)
         except (pyarrow.ArrowException, OverflowError) as error:
             raise InvalidError(f"column `{name}`: {error}") from error
     return pyarrow.Table.from_arrays(arrays, names=[columns[at][0] for at in used])
