@@ -294,6 +294,8 @@ def nexmark(folder):
                 killed.kill()
             print(local.run(*load, str(folder / "named.csv")), end="")
         time.sleep(3)
+        # A durable topic shows what a checkpoint covers.
+        local.run("checkpoint", "create")
         found = {}
         for query, names in fields.items():
             for line in local.run(
