@@ -47,9 +47,12 @@ jobs:
           name: release
           path: ${{ runner.temp }}/release
       - run: rustup update stable
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file CHANGELOG.md "$RUNNER_TEMP"/release/*
+      # Both steps can be run again, as they must be if rate limits outlast the job's six hours.
+      - run: |
+          gh release view "$GITHUB_REF_NAME" >/dev/null 2>&1 || gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file CHANGELOG.md
+          gh release upload --clobber "$GITHUB_REF_NAME" "$RUNNER_TEMP"/release/*
         env:
           GH_TOKEN: ${{ github.token }}
-      - run: cargo publish --workspace --locked --no-verify
+      - run: deploy/release/publish.py --locked --no-verify
         env:
           CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
