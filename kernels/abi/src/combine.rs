@@ -77,24 +77,28 @@ impl Combiner {
         if !self.is_some() || header(into) != header(other) {
             return false;
         }
-        let (mut words, others): ([u32; WORDS], [u32; WORDS]) =
+        let (mut words, others): ([u64; WORDS / 2], [u64; WORDS / 2]) =
             (bytemuck::cast(into.payload), bytemuck::cast(other.payload));
-        let mut at = 0;
-        while at < WORDS {
-            let code = self.0 >> (4 * at);
-            let width = if code & WIDE == 0 { 1 } else { 2 };
-            // The field in the upper bits, so that one comparison and one overflow check serve both widths.
-            let read = |words: &[u32; WORDS]| {
-                u64::from(words[at + width - 1]) << 32 | if width == 2 { u64::from(words[at]) } else { 0 }
-            };
-            let Some(merged) = merge_field(code, read(&words), read(&others)) else { return false };
-            words[at] = merged as u32;
-            words[at + width - 1] = (merged >> 32) as u32;
-            at += width;
+        for (at, (word, other)) in words.iter_mut().zip(others).enumerate() {
+            let Some(merged) = merge_word(self.0 >> (8 * at) & 0xff, *word, other) else { return false };
+            *word = merged;
         }
         into.payload = bytemuck::cast(words);
         into.hlc = into.hlc.max(other.hlc);
         true
+    }
+}
+
+/// Merges eight bytes. A 32-bit field goes into the upper bits, so that one comparison and one overflow check serve both widths.
+#[inline]
+fn merge_word(codes: u32, a: u64, b: u64) -> Option<u64> {
+    const UPPER: u64 = !0 << 32;
+    if codes == 0 {
+        (a == b).then_some(a)
+    } else if codes & WIDE != 0 {
+        merge_field(codes, a, b)
+    } else {
+        Some(merge_field(codes, a << 32, b << 32)? >> 32 | merge_field(codes >> 4, a & UPPER, b & UPPER)?)
     }
 }
 
@@ -145,6 +149,15 @@ mod tests {
     #[test]
     fn fields_merge_as_their_types_do_and_an_overflow_changes_nothing() {
         check!(u32, i32, u64, i64);
+    }
+
+    #[test]
+    fn two_fields_of_one_word_merge_apart() {
+        let combiner = Combiner::NONE.with(Merge::Sum, 8, 4, true).with(Merge::Max, 12, 4, false);
+        let pair = |sum: i32, most: u32| message(&[sum.to_le_bytes(), most.to_le_bytes()].concat(), 5);
+        let mut into = pair(-1, 7);
+        assert!(combiner.merge(&mut into, &pair(-2, 9)) && !combiner.merge(&mut into, &pair(i32::MIN, 11)));
+        assert_eq!(into, pair(-3, 9));
     }
 
     #[test]

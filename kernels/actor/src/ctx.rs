@@ -390,7 +390,7 @@ impl<'a> Ctx<'a> {
     }
 
     /// As [`Ctx::send`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn send_bytes(
         &mut self,
         target: Target,

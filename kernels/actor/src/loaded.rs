@@ -31,7 +31,8 @@ use crate::{Ctx, Fault, TableDescriptor, TypeDescriptor};
 
 /// The executable form of a program.
 pub trait Handlers: Send + Sync {
-    /// Runs the handler at this position among the program's. `state` and `message` are valid, and exactly as long as their types.
+    /// Runs the handler at this position among the program's. `state` and `message` are exactly as long as their types, and
+    /// `message` is valid. `state` is not checked, because only verified code writes it; damaged bytes must be safe all the same.
     ///
     /// # Errors
     /// The fault and its site.
@@ -56,7 +57,7 @@ pub struct Loaded {
     /// Shared by all versions that differ only in their handlers. Its functions do nothing.
     descriptor: &'static TypeDescriptor,
     tables: Vec<TableDescriptor>,
-    state: Validity,
+    /// By ascending kind.
     entries: Vec<Entry>,
     upgrade: Option<Entry>,
     handlers: Box<dyn Handlers>,
@@ -90,9 +91,9 @@ impl Loaded {
         let entries = package.program.handlers.iter().enumerate().map(entry);
         let mut entries = entries.collect::<Result<Vec<_>, String>>()?;
         let upgrade = entries.extract_if(.., |it| package.upgrade().is_some_and(|found| found.kind == it.kind)).next();
+        entries.sort_by_key(|it| it.kind);
         Ok(Arc::new(Self {
             code_hash: ringfleet_abi::hash::fnv1a64(bytes),
-            state: Validity::of_state(&descriptor.code.state),
             handlers: compile(&package, &tables)?,
             package,
             descriptor,
@@ -130,7 +131,8 @@ impl Loaded {
     /// # Errors
     /// As there.
     pub fn handle(&self, state: &mut [u8], incoming: &Envelope, ctx: &mut Ctx<'_>) -> Result<(), Fault> {
-        let entry = self.entries.iter().find(|entry| entry.kind == incoming.kind).ok_or(Fault::BadMessage)?;
+        let found = self.entries.binary_search_by_key(&incoming.kind, |entry| entry.kind);
+        let entry = &self.entries[found.map_err(|_| Fault::BadMessage)?];
         let slots = usize::from(incoming.following_slots()) + 1;
         if slots != ringfleet_abi::slots::slots_for(entry.bytes) || incoming.message_len() != entry.bytes {
             return Err(Fault::BadMessage);
@@ -146,9 +148,6 @@ impl Loaded {
     #[inline]
     fn run(&self, entry: &Entry, state: &mut [u8], message: &[u8], ctx: &mut Ctx<'_>) -> Result<(), Fault> {
         let state = &mut state[..self.descriptor.state_bytes];
-        if !self.state.holds_for(state) {
-            return Err(Fault::OutOfBounds);
-        }
         self.handlers.run(entry.position, state, message, ctx).map_err(|(fault, site)| {
             ctx.set_fault_site(site);
             fault

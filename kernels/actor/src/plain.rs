@@ -166,6 +166,7 @@ pub(crate) fn unpadded_bytes<T: Plain>(value: &T) -> Option<&[u8]> {
     (!T::PADDED).then(|| unsafe { std::slice::from_raw_parts(std::ptr::from_ref(value).cast(), size_of::<T>()) })
 }
 
+#[inline]
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     // Without an early exit, this vectorises.
     bytes.iter().fold(0, |any, byte| any | byte) == 0

@@ -1,6 +1,6 @@
 //! What a compiler outside this crate needs to know of a verified program.
 
-use crate::analysis::{Outline, View, Views};
+use crate::analysis::{Analysis, Outline, View, Views};
 use crate::ctx::{Call, Invocation};
 use crate::program::{Function, LocalId, Operand, Place, Program, StmtKind, TypeId};
 use crate::scalar::Scalar;
@@ -74,4 +74,10 @@ pub fn head_bytes(program: &Program, ty: TypeId) -> usize {
 #[must_use]
 pub fn site(program: &Program, function: &Function, line: u32) -> u32 {
     program.site(function, line)
+}
+
+/// Whether a handler may run out of fuel. If none can, loops need not count it.
+#[must_use]
+pub fn is_metered(program: &Program) -> bool {
+    Analysis::of(program).is_metered()
 }

@@ -31,6 +31,7 @@ use crate::runtime::Env;
 pub(crate) struct Unit<'a> {
     package: &'a Package,
     tables: &'a [TableDescriptor],
+    is_metered: bool,
     /// Of each function.
     pub ids: Vec<FuncId>,
     /// The address of each constant that is in memory.
@@ -41,7 +42,8 @@ pub(crate) struct Unit<'a> {
 
 impl<'a> Unit<'a> {
     pub(crate) fn new(package: &'a Package, tables: &'a [TableDescriptor]) -> Self {
-        Self { package, tables, ids: Vec::new(), constants: BTreeMap::new(), data: Vec::new() }
+        let is_metered = backend::is_metered(&package.program);
+        Self { package, tables, is_metered, ids: Vec::new(), constants: BTreeMap::new(), data: Vec::new() }
     }
 
     /// Keeps values for as long as the code, and returns their address.
@@ -296,11 +298,13 @@ impl Emit<'_, '_> {
             self.b.switch_to_block(next);
         }
         self.line = line;
-        let at = self.env.plus(offset_of!(Env, fuel));
-        let (fuel, one) = (self.load(I32, at), self.int(I32, 1));
-        let (left, is_out) = self.b.ins().usub_overflow(fuel, one);
-        self.fault_if(is_out, fault::OUT_OF_FUEL);
-        self.store(at, left);
+        if self.unit.is_metered {
+            let at = self.env.plus(offset_of!(Env, fuel));
+            let (fuel, one) = (self.load(I32, at), self.int(I32, 1));
+            let (left, is_out) = self.b.ins().usub_overflow(fuel, one);
+            self.fault_if(is_out, fault::OUT_OF_FUEL);
+            self.store(at, left);
+        }
         self.exits.insert(body, (start, end));
         self.block(body);
         self.jump(start);

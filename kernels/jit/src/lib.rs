@@ -99,7 +99,7 @@ impl Handlers for Compiled {
     fn run(&self, handler: usize, state: &mut [u8], message: &[u8], ctx: &mut Ctx<'_>) -> Result<(), (Fault, u32)> {
         let (entry, message_bytes) = self.entries[handler];
         assert!(state.len() == self.state_bytes && message.len() == message_bytes, "the slices fit their types");
-        let mut env = Env { fuel: FUEL_PER_MESSAGE, site: 0, words: [0; 2], ctx };
+        let mut env = Env { fuel: FUEL_PER_MESSAGE, site: 0, words: [0; 2], key: ctx.key(), ctx };
         // SAFETY: the code of a verified program stays within these values whatever their bytes are: it checks every index, and
         // clamps every length to its capacity. It does not write the message.
         match unsafe { entry(&raw mut env, state.as_mut_ptr(), message.as_ptr()) } {

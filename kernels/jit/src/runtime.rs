@@ -22,6 +22,7 @@ pub(crate) struct Env<'a, 'b> {
     pub site: u32,
     /// The results of the last call.
     pub words: [u64; 2],
+    pub key: u64,
     pub ctx: &'a mut Ctx<'b>,
 }
 
@@ -161,16 +162,40 @@ pub(crate) struct Send {
     pub bytes: usize,
 }
 
-pub(crate) unsafe extern "C" fn send(
+unsafe extern "C" fn send(env: &mut Env<'_, '_>, it: &Send, first: u64, second: u64, body: *const u8) -> u64 {
+    // SAFETY: it is a message of that size.
+    let payload = unsafe { from_raw_parts(body, it.bytes) };
+    code(it.how.send(env.ctx, [first, second], Outgoing { kind: it.kind, combiner: it.combiner, payload }))
+}
+
+/// [`send`] for a tell or a reply of exactly `BYTES`, without a dispatch or a call to copy.
+unsafe extern "C" fn send_short<const IS_TELL: bool, const BYTES: usize>(
     env: &mut Env<'_, '_>,
     it: &Send,
     first: u64,
     second: u64,
-    body: *const u8,
+    body: *const [u8; BYTES],
 ) -> u64 {
+    let how = if IS_TELL { Sending::Tell } else { Sending::Reply };
     // SAFETY: it is a message of that size.
-    let payload = unsafe { from_raw_parts(body, it.bytes) };
-    code(it.how.send(env.ctx, [first, second], Outgoing { kind: it.kind, combiner: it.combiner, payload }))
+    let payload = unsafe { &*body };
+    code(how.send(env.ctx, [first, second], Outgoing { kind: it.kind, combiner: it.combiner, payload }))
+}
+
+impl Send {
+    /// The function that makes this call.
+    pub(crate) fn function(&self) -> *const () {
+        macro_rules! by_size {
+            ($($bytes:literal)*) => {
+                match (self.how, self.bytes) {
+                    $((Sending::Tell, $bytes) => send_short::<true, $bytes> as *const (),
+                    (Sending::Reply, $bytes) => send_short::<false, $bytes> as *const (),)*
+                    _ => send as *const (),
+                }
+            };
+        }
+        by_size!(8 16 24 32)
+    }
 }
 
 /// A call of `Ctx` whose results are words.
@@ -195,7 +220,6 @@ pub(crate) fn ask(name: &str) -> Option<Ask> {
     }
     calls! {
         "sender" => |ctx, _| Ok([ctx.sender().set.0.into(), ctx.sender().key]),
-        "key" => |ctx, _| Ok([ctx.key(), 0]),
         "now" => |ctx, _| Ok([ctx.now().0, 0]),
         "random" => |ctx, _| Ok([ctx.random(), 0]),
         "random_below" => |ctx, bound| ctx.random_below(bound).map(|number| [number, 0]),

@@ -48,7 +48,7 @@ impl Sending {
     ///
     /// # Errors
     /// As that method.
-    #[inline]
+    #[inline(always)]
     pub fn send(self, ctx: &mut Ctx<'_>, [first, second]: [u64; 2], message: Outgoing<'_>) -> Result<(), Fault> {
         let member = |key| ActorId::new(SetId::NONE, key);
         let (target, to, flags) = match self {

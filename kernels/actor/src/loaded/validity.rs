@@ -28,7 +28,6 @@ enum Check {
 }
 
 struct Builder {
-    is_strict: bool,
     /// For each byte, the bits that must be zero.
     forbidden: Vec<u8>,
     others: Vec<(usize, Check)>,
@@ -46,14 +45,13 @@ impl Builder {
             FieldType::Array(element, len) => self.add_each(at, element, len),
             FieldType::String(capacity) => {
                 self.others.push((at, Check::Length(capacity)));
-                let strict = [Check::Unused { capacity, head: 2, stride: 1 }, Check::Text];
-                self.others.extend(strict.into_iter().filter(|_| self.is_strict).map(|check| (at, check)));
+                self.others.extend([(at, Check::Unused { capacity, head: 2, stride: 1 }), (at, Check::Text)]);
             }
             FieldType::Vector(element, capacity) => {
                 let (head, stride) = (element.vector_head(), element.bytes());
                 self.others.push((at, Check::Length(capacity)));
                 self.add_zeroes(at + 2, at + head);
-                self.others.extend(self.is_strict.then_some((at, Check::Unused { capacity, head, stride })));
+                self.others.push((at, Check::Unused { capacity, head, stride }));
                 self.add_each(at + head, element, capacity);
             }
             FieldType::Struct(_, fields) => {
@@ -70,7 +68,7 @@ impl Builder {
     }
 
     fn add_zeroes(&mut self, from: usize, to: usize) {
-        if self.is_strict && from < to {
+        if from < to {
             self.forbidden[from..to].fill(!0);
         }
     }
@@ -91,20 +89,10 @@ fn word(bytes: &[u8]) -> u64 {
 }
 
 impl Validity {
-    /// What safe access needs: `bool`s, enums and lengths.
-    #[must_use]
-    pub fn of_state(ty: &FieldType) -> Self {
-        Self::of(ty, false)
-    }
-
-    /// Also that text is UTF-8, and that padding and unused capacity are zero.
+    /// Checks `bool`s, enums and lengths, that text is UTF-8, and that padding and unused capacity are zero.
     #[must_use]
     pub fn of_message(ty: &FieldType) -> Self {
-        Self::of(ty, true)
-    }
-
-    fn of(ty: &FieldType, is_strict: bool) -> Self {
-        let mut builder = Builder { is_strict, forbidden: vec![0; ty.bytes()], others: Vec::new() };
+        let mut builder = Builder { forbidden: vec![0; ty.bytes()], others: Vec::new() };
         builder.add(0, ty);
         let words = (0..).step_by(WORD).zip(builder.forbidden.chunks(WORD).map(word));
         Self { words: words.filter(|(_, bits)| *bits != 0).collect(), others: builder.others }

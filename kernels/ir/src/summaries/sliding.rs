@@ -1,8 +1,9 @@
 //! A ring of `size` buckets of event time, of which `span` make a window. Bucket `b` has the times from `b * width_ms` on.
 
 kind! {
-    /// `squares` are the sums of squared distances from each bucket's mean.
-    Window(width_ms, span) { newest: u64; sums: f64, squares: f64, lows: f64, highs: f64, counts: u32 }
+    /// `squares` are the sums of squared distances from each bucket's mean. `highs` are ranks, and `lows` their complements.
+    /// All of an empty bucket is zero, so that reading needs no branch.
+    Window(width_ms, span) { newest: u64; sums: f64, squares: f64, lows: u64, highs: u64, counts: u32 }
     add(at_ms, value) count(at_ms) sum(at_ms) mean(at_ms) variance(at_ms) minimum(at_ms) maximum(at_ms) covers(at_ms) end_ms() reset()
 }
 
@@ -15,9 +16,7 @@ impl Window {
                 if step == bucket - self.newest {
                     break;
                 }
-                let slot = ((bucket - step) % self.size as u64) as usize;
-                self.counts[slot] = 0;
-                self.sums[slot] = 0.0;
+                self.empty(((bucket - step) % self.size as u64) as usize);
             }
             self.newest = bucket;
         }
@@ -29,23 +28,31 @@ impl Window {
         }
         let slot = (bucket % self.size as u64) as usize;
         let before = self.counts[slot];
-        if before == 0 {
-            self.squares[slot] = 0.0;
-            self.lows[slot] = value;
-            self.highs[slot] = value;
-        } else {
+        if before > 0 {
             let distance = value - self.sums[slot] / before as f64;
             self.squares[slot] += distance * distance * (before as f64 / (before as f64 + 1.0));
-            if value < self.lows[slot] {
-                self.lows[slot] = value;
-            }
-            if value > self.highs[slot] {
-                self.highs[slot] = value;
-            }
         }
+        // Ranks are in the order of their numbers, and neither 0 nor its complement.
+        let rank = if value.to_bits() >> 63 == 1 { !value.to_bits() } else { value.to_bits() | (1 << 63) };
+        self.lows[slot] = self.lows[slot].max(!rank);
+        self.highs[slot] = self.highs[slot].max(rank);
         self.counts[slot] = before.saturating_add(1);
         self.sums[slot] += value;
         true
+    }
+
+    fn empty(&mut self, slot: usize) {
+        self.counts[slot] = 0;
+        self.sums[slot] = 0.0;
+        self.squares[slot] = 0.0;
+        self.lows[slot] = 0;
+        self.highs[slot] = 0;
+    }
+
+    /// The number with this rank, or NaN if the rank is that of no event.
+    fn of_rank(&self, rank: u64) -> f64 {
+        let value = f64::from_bits(if rank >> 63 == 1 { rank ^ (1 << 63) } else { !rank });
+        if value.is_finite() { value } else { f64::NAN }
     }
 
     /// The slot of the window's oldest bucket in the ring, and how many follow from there.
@@ -101,10 +108,8 @@ impl Window {
             if step == buckets {
                 break;
             }
-            if self.counts[slot] > 0 {
-                let distance = self.sums[slot] / self.counts[slot] as f64 - mean;
-                squares += self.squares[slot] + distance * distance * self.counts[slot] as f64;
-            }
+            let distance = self.sums[slot] / self.counts[slot].max(1) as f64 - mean;
+            squares += self.squares[slot] + distance * (distance * self.counts[slot] as f64);
             slot = if slot + 1 == self.size { 0 } else { slot + 1 };
         }
         squares / (count - 1.0)
@@ -113,33 +118,29 @@ impl Window {
     /// The least, or NaN.
     pub fn minimum(&self, at_ms: u64) -> f64 {
         let (mut slot, buckets) = self.reach(at_ms);
-        let mut low = f64::INFINITY;
+        let mut low = 0_u64;
         for step in 0..self.span {
             if step == buckets {
                 break;
             }
-            if self.counts[slot] > 0 && self.lows[slot] < low {
-                low = self.lows[slot];
-            }
+            low = low.max(self.lows[slot]);
             slot = if slot + 1 == self.size { 0 } else { slot + 1 };
         }
-        if low == f64::INFINITY { f64::NAN } else { low }
+        self.of_rank(!low)
     }
 
     /// The greatest, or NaN.
     pub fn maximum(&self, at_ms: u64) -> f64 {
         let (mut slot, buckets) = self.reach(at_ms);
-        let mut high = f64::NEG_INFINITY;
+        let mut high = 0_u64;
         for step in 0..self.span {
             if step == buckets {
                 break;
             }
-            if self.counts[slot] > 0 && self.highs[slot] > high {
-                high = self.highs[slot];
-            }
+            high = high.max(self.highs[slot]);
             slot = if slot + 1 == self.size { 0 } else { slot + 1 };
         }
-        if high == f64::NEG_INFINITY { f64::NAN } else { high }
+        self.of_rank(high)
     }
 
     /// Whether the ring still has every bucket of the window at this time.
@@ -156,8 +157,7 @@ impl Window {
     pub fn reset(&mut self) {
         self.newest = 0;
         for slot in 0..self.size {
-            self.counts[slot] = 0;
-            self.sums[slot] = 0.0;
+            self.empty(slot);
         }
     }
 }

@@ -64,6 +64,20 @@ fn a_window_has_the_events_of_its_buckets_in_any_order() {
 }
 
 #[test]
+fn the_extremes_of_a_window_have_either_sign_and_any_size() {
+    let ascending = [f64::MIN, -2.5, -f64::MIN_POSITIVE, -0.0, 0.0, 5e-324, 7.0, f64::MAX].map(f64::to_bits);
+    for (a, b) in (0..8).flat_map(|a| (0..8).map(move |b| (a, b))) {
+        for second_ms in [0, 10] {
+            let mut window = Summary::new(&[("sliding", "40ms"), ("buckets", "4")]);
+            window.whole("add", &[0, ascending[a]]);
+            window.whole("add", &[second_ms, ascending[b]]);
+            let found = ["minimum", "maximum"].map(|method| window.whole(method, &[20]));
+            assert_eq!(found, [ascending[a.min(b)], ascending[a.max(b)]]);
+        }
+    }
+}
+
+#[test]
 fn decay_and_the_last_values_follow_event_time() {
     let (mut rng, mut events) = (Rng::seeded(), Vec::new());
     let (mut decay, mut last) = (Summary::new(&[("decay", "300ms")]), Summary::new(&[("last", "5")]));

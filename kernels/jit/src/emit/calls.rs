@@ -120,9 +120,14 @@ impl Emit<'_, '_> {
         if let Some((how, (message, body))) = Sending::named(name).zip(it.message) {
             let message = &self.program.messages[message as usize];
             let (combiner, bytes) = (combiner_of(self.unit.package, message.kind), self.program.bytes(message.ty));
-            let send = self.describe(runtime::Send { how, kind: message.kind, combiner, bytes });
+            let send = runtime::Send { how, kind: message.kind, combiner, bytes };
+            let (function, send) = (send.function(), self.describe(send));
             let args = [env, send, self.word(it.args.first()), self.word(it.args.get(1)), self.pointer_to(body)];
-            return self.try_runtime(runtime::send as *const (), &args);
+            return self.try_runtime(function, &args);
+        }
+        if name == "key" {
+            let key = Held::At(self.env.plus(offset_of!(Env, key)));
+            return it.results.iter().flatten().for_each(|to| self.set_local(*to, key));
         }
         let ask = runtime::ask(name).expect("the other calls are those of wide types");
         let args = [env, self.word(it.args.first())];

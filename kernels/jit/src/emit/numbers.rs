@@ -139,6 +139,12 @@ impl Emit<'_, '_> {
             Op::Trunc if has_rounding() => self.b.ins().trunc(a),
             Op::Copysign => self.b.ins().fcopysign(a, b),
             Op::IsNan => self.b.ins().fcmp(FloatCC::Unordered, a, a),
+            Op::IsFinite | Op::IsInfinite => {
+                let infinity = if ty == F32 { f32::INFINITY.to_bits().into() } else { f64::INFINITY.to_bits() };
+                let infinity = self.int(ty.as_int(), infinity);
+                let (size, infinity) = (self.b.ins().fabs(a), self.cast_bits(ty, infinity));
+                self.b.ins().fcmp(if op == Op::IsFinite { FloatCC::LessThan } else { FloatCC::Equal }, size, infinity)
+            }
             // On the bits, so that nothing is rewritten into a processor's minimum, which treats zeroes and NaNs in its own way.
             Op::Min | Op::Max => {
                 let is_better =
