@@ -1,6 +1,6 @@
 ------------------------------- MODULE Tables -------------------------------
 (* One switch of a shared table, from version 1 to 2, for one journaled actor that migrates and is rolled back.                 *)
-(* A node learns the phase late, but never later than it learns of a shard that it gets. See docs/internals/tables.md.         *)
+(* A node learns the phase late, but never later than it learns of a shard that it gets. See docs/internals/packages.md.         *)
 EXTENDS Naturals, Sequences, FiniteSets
 
 CONSTANTS Nodes, Messages, Moves, Rollbacks, Mutant

@@ -1,6 +1,6 @@
 ------------------------------- MODULE Topics -------------------------------
 (* A durable topic, for one actor that publishes, migrates and is rolled back, and a subscriber whose name changes hands.      *)
-(* Reports arrive late and more than once. See docs/internals/durable-topics.md.                                               *)
+(* Reports arrive late and more than once. See docs/internals/topics.md.                                               *)
 EXTENDS Naturals, Sequences, FiniteSets
 
 CONSTANTS Nodes, Messages, Cuts, Moves, Rollbacks, Opens, Mutant

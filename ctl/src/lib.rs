@@ -13,6 +13,7 @@
 //! | Default feature | What it adds |
 //! |---|---|
 //! | `demo` | `ringfleet demo` and its 8 MB of data |
+//! | `jit` | Machine code for uploaded actor types, which are interpreted without it |
 //! | `otlp` | `ringfleet trace export` |
 //! | `parquet` | Parquet files in `load`, `export` and `table put` |
 //! | `s3` | Checkpoints and journals in S3 |

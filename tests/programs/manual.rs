@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-const PAGES: [&str; 5] = ["language", "types", "patterns", "examples", "tables"];
+const PAGES: [&str; 5] = ["language", "types", "patterns", "hot-keys", "tables"];
 
 /// The source of a module for each example, and of a function `types`.
 pub fn examples() -> String {

@@ -1,4 +1,4 @@
-//! Hands jobs on the store to nodes, and knows how far each store's security backup is. See `docs/internals/upkeep.md`.
+//! Hands jobs on the store to nodes, and knows how far each store's security backup is. See `docs/internals/store.md`.
 //!
 //! Nothing here is stored. Jobs may run twice, so a claim only saves work, and a new leader has every backup written again.
 

@@ -16,7 +16,7 @@
 //!    Its reader says how it took the file, through `driver::reading`, and its CSV files go through `Folder::write_csv`.
 //! 3. Add its actor types to [`types`], which the stock program links.
 //! 4. Give it a name and flags in `demo/choice.rs`. For `bench app`, add it to [`bench::BenchApp`].
-//! 5. Add a run with exact results to `ctl/tests/demo.rs`, and a section to `docs/develop/applications.md`.
+//! 5. Add a run with exact results to `ctl/tests/demo.rs`, and a section to `docs/samples/overview.md`.
 
 #![warn(unreachable_pub)]
 

@@ -1,4 +1,4 @@
-"""Transfers between accounts by reserve, confirm and cancel. `docs/develop/transfers.md` explains them."""
+"""Transfers between accounts by reserve, confirm and cancel. `docs/develop/patterns.md` explains them."""
 
 import enum
 

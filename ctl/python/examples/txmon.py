@@ -1,6 +1,6 @@
 """The actors of `ringfleet demo --app txmon`, in Python. They read the same table of rules and the same model.
 
-`docs/develop/applications.md` defines the rules. Deploy them with `cluster.deploy(Case)` and `cluster.deploy(Account)`.
+`docs/samples/txmon.md` defines the rules. Deploy them with `cluster.deploy(Case)` and `cluster.deploy(Account)`.
 """
 
 import enum

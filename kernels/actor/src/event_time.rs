@@ -1,4 +1,4 @@
-//! What actors know of event time. `docs/develop/event-time.md` is the manual.
+//! What actors know of event time. `docs/develop/windows.md` is the manual.
 #![allow(unsafe_code, reason = "`#[plain]` implements the traits that describe a struct's bytes")]
 
 use ringfleet_macros::{message, summary};

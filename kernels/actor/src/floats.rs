@@ -165,8 +165,3 @@ macro_rules! narrow {
 }
 
 ringfleet_ir::narrow_floats!(narrow);
-
-/// The examples of the page about these types.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/develop/floats.md")]
-pub struct FloatsPage;

@@ -134,8 +134,7 @@ macro_rules! types {
 #[doc = include_str!("../../../docs/develop/language.md")]
 #[doc = include_str!("../../../docs/develop/types.md")]
 #[doc = include_str!("../../../docs/develop/patterns.md")]
-#[doc = include_str!("../../../docs/develop/examples.md")]
-#[doc = include_str!("../../../docs/develop/reductions.md")]
+#[doc = include_str!("../../../docs/develop/hot-keys.md")]
 #[doc = include_str!("../../../docs/develop/wide-actors.md")]
 #[doc = include_str!("../../../docs/develop/windows.md")]
 pub struct LanguagePage;

@@ -1,4 +1,4 @@
-//! Reductions and barriers over the actors `0..members` of a set. `docs/develop/reductions.md` is the manual.
+//! Reductions and barriers over the actors `0..members` of a set. `docs/develop/wide-actors.md` is the manual.
 //!
 //! The members form a tree in key order: the first key of a range is its root, and the rest is cut into up to four ranges.
 //!

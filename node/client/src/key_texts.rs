@@ -1,6 +1,6 @@
 //! Text keys: a session names them before it uses them, and looks up the texts of keys that come back.
 //!
-//! Messages carry only hashes. See `docs/internals/key-texts.md`.
+//! Messages carry only hashes. See `docs/internals/messages.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

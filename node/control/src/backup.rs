@@ -1,5 +1,5 @@
 //! The security backup: a copy in the store of what only the coordinators know of credentials, tenants and the audit logs (C11).
-//! See `docs/internals/upkeep.md`.
+//! See `docs/internals/store.md`.
 
 use super::audit::{AuditEvent, AuditLog, AuditPage, DETAIL_BYTES_MAX, Link};
 use super::credentials::{Holder, Revocation};

@@ -1,4 +1,4 @@
-//! What tells a tenant or a set from an earlier one of the same name (C11). See `docs/internals/identity.md`.
+//! What tells a tenant or a set from an earlier one of the same name (C11). See `docs/internals/tenants.md`.
 
 wire! {
     /// The history of a tenant's name. A tenant from before rules 4 has none, which means the default.

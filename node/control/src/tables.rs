@@ -1,4 +1,4 @@
-//! Shared tables between operators, nodes and the coordinator. See `docs/internals/tables.md`.
+//! Shared tables between operators, nodes and the coordinator. See `docs/internals/packages.md`.
 //!
 //! Uploads and switches are numbered by the log record that began them. The number of a switch is its *ticket*: nodes and devices name a
 //! loaded table by it, so a report about an earlier load of the same version is never mistaken for the current one.

@@ -1,4 +1,4 @@
-//! Durable topics between clients, nodes and the coordinator (C5). See `docs/internals/durable-topics.md`.
+//! Durable topics between clients, nodes and the coordinator (C5). See `docs/internals/topics.md`.
 //!
 //! Nodes store what their actors publish in *segments*, and report them. The commit of a checkpoint appends those from before its cut to the
 //! topic's *log*, which gives each message its offset. The coordinators keep the log's tail; the rest is in *pages* in the store.

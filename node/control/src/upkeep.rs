@@ -1,4 +1,4 @@
-//! Work on the store that belongs to no checkpoint. The leader hands it to any node that asks. See `docs/internals/upkeep.md`.
+//! Work on the store that belongs to no checkpoint. The leader hands it to any node that asks. See `docs/internals/store.md`.
 //!
 //! ```text
 //!   Next --> Job --> the store --> Saved or Report --> Ended

@@ -19,7 +19,7 @@
 //! worker between them. The worker waits for all of them, and sends at most one verdict, which names the first.
 //!
 //! **Runs.** A packed run ([`Device::push_queue`]) takes a position for each of its messages, and the device expands and checks them.
-//! [`Device::poll_sorted`] is the same for egress. See `docs/internals/runs.md`.
+//! [`Device::poll_sorted`] is the same for egress. See `docs/internals/messages.md`.
 //!
 //! **Sleeping.** A driver with nothing to do sleeps, and the device wakes it, if it can:
 //!

@@ -1,4 +1,4 @@
-//! Where a device has spent its time since it started. Workers estimate that from samples, all the time; see `docs/internals/profiling.md`.
+//! Where a device has spent its time since it started. Workers estimate that from samples, all the time; see `docs/internals/devices.md`.
 
 use std::collections::BTreeMap;
 

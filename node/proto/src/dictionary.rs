@@ -1,4 +1,4 @@
-//! The texts of one shard's keys. See `docs/internals/key-texts.md`.
+//! The texts of one shard's keys. See `docs/internals/messages.md`.
 //!
 //! ```text
 //!   a list of texts:   length - 1 (1) | UTF-8 | length - 1 (1) | UTF-8 | ...

@@ -1,4 +1,4 @@
-//! Packed runs: messages stored as columns, and passed on by reference. See `docs/internals/runs.md`.
+//! Packed runs: messages stored as columns, and passed on by reference. See `docs/internals/messages.md`.
 //! Internal to Ringfleet: its API may change in any release.
 //!
 //! ```text

@@ -1,4 +1,4 @@
-//! The [records](ringfleet_abi::span) of a node's invocations: for traces, for watched actors and for provenance. See `docs/internals/tracing.md`.
+//! The [records](ringfleet_abi::span) of a node's invocations: for traces, for watched actors and for provenance. See `docs/internals/devices.md`.
 //!
 //! ```text
 //!   devices --statuses--> Collector --> recent (traced), watches, backlog (provenance) --> store

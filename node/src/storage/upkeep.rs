@@ -1,5 +1,5 @@
 //! Does the leader's jobs on the store: security backups, transfers after a move, and the retention of topics without a group.
-//! See `docs/internals/upkeep.md`.
+//! See `docs/internals/store.md`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

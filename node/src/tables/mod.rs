@@ -1,5 +1,5 @@
 //! The shared tables of one incarnation: it loads what the coordinator names into its devices, and reports what they hold.
-//! See `docs/internals/tables.md`.
+//! See `docs/internals/packages.md`.
 
 mod declared;
 mod load;

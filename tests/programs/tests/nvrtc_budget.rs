@@ -1,6 +1,4 @@
 //! Budgets for the kernel of `hop` and for the start kernel, with NVRTC 13.0 for sm_90.
-//!
-//! A change that has to raise a limit also updates the figures in docs/internals/kernel.md.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! All scenarios, on all processors: in the full tier. For longer campaigns, see `docs/internals/simulator.md`.
+//! All scenarios, on all processors: in the full tier. For longer campaigns, see `docs/internals/testing.md`.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};

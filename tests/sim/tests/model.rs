@@ -1,4 +1,4 @@
-//! Seeds of the model-based test of administration. For fresh ones, see `docs/internals/simulator.md`.
+//! Seeds of the model-based test of administration. For fresh ones, see `docs/internals/testing.md`.
 
 use clap::ValueEnum;
 use ringfleet_sim::model::{Op, Plan, Report, run};

@@ -1,4 +1,4 @@
-//! Recovery groups: durable sets that are checkpointed and rolled back together (C5). See `docs/internals/groups.md`.
+//! Recovery groups: durable sets that are checkpointed and rolled back together (C5). See `docs/internals/durability.md`.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Nodes, sets, and where each shard lives and moves (C1, C2, C8, C10). See `docs/internals/placement.md`.
+//! Nodes, sets, and where each shard lives and moves (C1, C2, C8, C10). See `docs/internals/coordinators.md`.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Shared tables: their versions, and which of them handlers see. See `docs/internals/tables.md`.
+//! Shared tables: their versions, and which of them handlers see. See `docs/internals/packages.md`.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Durable topics (C5), from [`Rules::V3`](crate::Rules) on. See `docs/internals/durable-topics.md`.
+//! Durable topics (C5), from [`Rules::V3`](crate::Rules) on. See `docs/internals/topics.md`.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! What the cluster has in its stores besides its groups, from [`Rules::V4`](crate::Rules) on. See `docs/internals/upkeep.md`.
+//! What the cluster has in its stores besides its groups, from [`Rules::V4`](crate::Rules) on. See `docs/internals/store.md`.
 //!
 //! | module | job |
 //! |---|---|

@@ -368,9 +368,8 @@ spec:
 
     #[test]
     fn the_manifests_of_the_manual_parse() {
-        let pages =
-            ["connectors", "kafka"].map(|name| format!("{}/../../docs/develop/{name}.md", env!("CARGO_MANIFEST_DIR")));
-        let page = pages.map(|page| std::fs::read_to_string(page).unwrap()).concat();
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/develop/connectors.md");
+        let page = std::fs::read_to_string(path).unwrap();
         let blocks = page.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
         let parsed = blocks.filter(|it| it.contains("kind: Connector")).map(|it| Connector::parse_all("page", it));
         assert_eq!(parsed.flat_map(Result::unwrap).count(), 6);

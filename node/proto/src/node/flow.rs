@@ -1,4 +1,4 @@
-//! Flow control: the node's memory budget, backpressure and load shedding (C9). See `docs/internals/flow-control.md`.
+//! Flow control: the node's memory budget, backpressure and load shedding (C9). See `docs/internals/messages.md`.
 //!
 //! ```text
 //!   devices --Backlog, Blocked--> use by sending set <-- unsent messages in channels

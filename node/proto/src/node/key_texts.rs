@@ -1,6 +1,6 @@
 //! The dictionaries of a node's shards: clients name keys and look them up, and sweeps drop the texts of actors that are gone (C9).
 //!
-//! No message is checked against a dictionary. `docs/internals/key-texts.md` says why an acknowledged message still has its text.
+//! No message is checked against a dictionary. `docs/internals/messages.md` says why an acknowledged message still has its text.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

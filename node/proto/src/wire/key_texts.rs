@@ -6,7 +6,7 @@
 //!   Named   kind, 0, 0         | id | 0               | position (2), refusal (2) of each text that was refused
 //!   Texts   kind, 0, 0         | id | 0               | for each key: length (2) and text; 0: none, 0xffff: retry
 //! ```
-//! The client chooses the `id`. See `docs/internals/key-texts.md`.
+//! The client chooses the `id`. See `docs/internals/messages.md`.
 
 use bytemuck::cast_slice;
 use ringfleet_abi::{ActorKey, SetId};

@@ -164,7 +164,7 @@ fn the_manual_quotes_the_examples() {
         include_str!("../../../../ctl/web/examples/actix.rs"),
         include_str!("../../../../ctl/web/examples/tower.rs"),
     ];
-    let blocks = include_str!("../../../../docs/develop/web.md").split("```rust\n").skip(1);
+    let blocks = include_str!("../../../../docs/develop/gateway.md").split("```rust\n").skip(1);
     let blocks: Vec<_> = blocks.map(|block| block.split("```").next().unwrap()).collect();
     assert_eq!(blocks.len(), examples.len());
     for (block, example) in blocks.into_iter().zip(examples) {

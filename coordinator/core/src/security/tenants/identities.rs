@@ -1,4 +1,4 @@
-//! What tells a tenant from earlier ones of its name (C11), from [`Rules::V4`] on. See `docs/internals/identity.md`.
+//! What tells a tenant from earlier ones of its name (C11), from [`Rules::V4`] on. See `docs/internals/tenants.md`.
 
 use super::Tenants;
 use crate::rules::Rules;

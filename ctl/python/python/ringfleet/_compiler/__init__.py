@@ -1,4 +1,4 @@
-"""Compiles an actor class to a package. See `docs/internals/python.md`.
+"""Compiles an actor class to a package. See `docs/internals/packages.md`.
 
 | module | job |
 |---|---|

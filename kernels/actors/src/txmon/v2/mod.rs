@@ -1,4 +1,4 @@
-//! Transaction monitoring whose [rules](rules::Rules) and [model](rules::MODEL) are replaced while it runs. `docs/develop/applications.md`
+//! Transaction monitoring whose [rules](rules::Rules) and [model](rules::MODEL) are replaced while it runs. `docs/samples/txmon.md`
 //! defines the rules and the features.
 //!
 //! ```text

@@ -1,6 +1,6 @@
 //! Random sequences of administrative operations, and a model of what sinks, loads, collectors and the gateway must then show.
 //!
-//! `sim model` does this for all that runs in the simulator. The manual's page of the simulator describes both.
+//! `sim model` does this for all that runs in the simulator. `docs/internals/testing.md` describes both.
 
 mod ledger;
 mod notes;
