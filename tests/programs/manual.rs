@@ -11,6 +11,7 @@ pub fn examples() -> String {
         let path = format!("../../docs/develop/{page}.md");
         println!("cargo::rerun-if-changed={path}");
         let text = std::fs::read_to_string(&path).expect("the manual has this page");
+        let page = page.replace('-', "_");
         let blocks = text.split("```").skip(1).step_by(2).filter_map(|block| block.strip_prefix("rust\n"));
         for (number, block) in blocks.enumerate() {
             writeln!(modules, "mod {page}_{number} {{\n{block}}}").expect("a string has room");

@@ -62,46 +62,44 @@ impl Window {
         ((first % self.size as u64) as usize, last.min(self.newest).saturating_add(1).saturating_sub(first))
     }
 
-    /// The events in the window that ends with the bucket of this time.
-    pub fn count(&self, at_ms: u64) -> u64 {
+    /// The count and the sum, in one pass.
+    fn totals(&self, at_ms: u64) -> (u64, f64) {
         let (mut slot, buckets) = self.reach(at_ms);
-        let mut count = 0_u64;
+        let (mut count, mut sum) = (0_u64, 0.0_f64);
         for step in 0..self.span {
             if step == buckets {
                 break;
             }
-            count += self.counts[slot] as u64;
-            slot = if slot + 1 == self.size { 0 } else { slot + 1 };
+            count = count.wrapping_add(self.counts[slot] as u64);
+            sum += self.sums[slot];
+            slot = if slot == self.size - 1 { 0 } else { slot.wrapping_add(1) };
         }
-        count
+        (count, sum)
+    }
+
+    /// The events in the window that ends with the bucket of this time.
+    pub fn count(&self, at_ms: u64) -> u64 {
+        self.totals(at_ms).0
     }
 
     /// The sum of their values.
     pub fn sum(&self, at_ms: u64) -> f64 {
-        let (mut slot, buckets) = self.reach(at_ms);
-        let mut sum = 0.0_f64;
-        for step in 0..self.span {
-            if step == buckets {
-                break;
-            }
-            sum += self.sums[slot];
-            slot = if slot + 1 == self.size { 0 } else { slot + 1 };
-        }
-        sum
+        self.totals(at_ms).1
     }
 
     /// Their mean, or NaN if there is none.
     pub fn mean(&self, at_ms: u64) -> f64 {
-        self.sum(at_ms) / self.count(at_ms) as f64
+        let (count, sum) = self.totals(at_ms);
+        sum / count as f64
     }
 
     /// Their sample variance, or NaN if there are fewer than two.
     pub fn variance(&self, at_ms: u64) -> f64 {
-        let count = self.count(at_ms) as f64;
-        if count < 2.0 {
+        let (count, sum) = self.totals(at_ms);
+        if count < 2 {
             return f64::NAN;
         }
-        let mean = self.sum(at_ms) / count;
+        let mean = sum / count as f64;
         let (mut slot, buckets) = self.reach(at_ms);
         let mut squares = 0.0_f64;
         for step in 0..self.span {
@@ -110,9 +108,9 @@ impl Window {
             }
             let distance = self.sums[slot] / self.counts[slot].max(1) as f64 - mean;
             squares += self.squares[slot] + distance * (distance * self.counts[slot] as f64);
-            slot = if slot + 1 == self.size { 0 } else { slot + 1 };
+            slot = if slot == self.size - 1 { 0 } else { slot.wrapping_add(1) };
         }
-        squares / (count - 1.0)
+        squares / (count - 1) as f64
     }
 
     /// The least, or NaN.
@@ -124,7 +122,7 @@ impl Window {
                 break;
             }
             low = low.max(self.lows[slot]);
-            slot = if slot + 1 == self.size { 0 } else { slot + 1 };
+            slot = if slot == self.size - 1 { 0 } else { slot.wrapping_add(1) };
         }
         self.of_rank(!low)
     }
@@ -138,7 +136,7 @@ impl Window {
                 break;
             }
             high = high.max(self.highs[slot]);
-            slot = if slot + 1 == self.size { 0 } else { slot + 1 };
+            slot = if slot == self.size - 1 { 0 } else { slot.wrapping_add(1) };
         }
         self.of_rank(high)
     }
