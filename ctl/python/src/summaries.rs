@@ -1,5 +1,4 @@
 //! Windows and sketches for CPython, and their templates for compiled handlers.
-#![allow(unsafe_code, reason = "`#[summary]` implements the traits that describe a struct's bytes")]
 
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
