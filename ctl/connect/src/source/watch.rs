@@ -16,12 +16,15 @@ const RECONNECT_AFTER: Duration = Duration::from_secs(30);
 /// A transaction that holds a partition back for so long is named in the status.
 const HELD_AFTER: Duration = Duration::from_secs(10);
 
+/// By partition.
+type Offsets = RefCell<BTreeMap<u32, i64>>;
+
 /// Runs until the attempt has to end. `durable` has each partition's offset, and `ends` gets the ends that are known for sure.
 pub(super) async fn watch(
     context: &Context<'_>,
     probe: &Arc<Probe>,
     first: Survey,
-    (durable, ends): (&RefCell<BTreeMap<u32, i64>>, &RefCell<BTreeMap<u32, i64>>),
+    (durable, ends): (&Offsets, &Offsets),
 ) -> Failure {
     let Context { env, monitor, .. } = context;
     let (identity, mut news, mut answered) = (first.identity, Some(first), env.now());
