@@ -156,3 +156,14 @@ def test_transcendental_functions_raise_alike_and_differ_in_their_last_bits(func
             if math.isnan(expected)
             else ulps(found, expected) <= 4 * (expected % 1 != 0 or expected > 1e9)
         ), x
+
+
+def test_insert_faults_at_an_index_that_cpython_cannot_hold():
+    lines = ["@rf.message", "class Input:", "    u: rf.u64", '@rf.actor("a")', "class Actor:"]
+    lines += [
+        "    items: rf.Bounded[list[int], 4]",
+        "    def on_input(self, m: Input):",
+        "        self.items.insert(m.u, 1)",
+    ]
+    twins = Twins("\n".join(lines) + "\n")
+    assert [twins.send("Input", at) for at in (2**63 - 1, 2**63)] == [None, "overflow"]

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from .._layouts import U32, U64, USIZE, ListType
-from . import aliases, calls, comparisons, expressions, integers, places, prelude, sequences
+from .._layouts import I64, U32, U64, USIZE, ListType
+from . import aliases, calls, comparisons, expressions, integers, numbers, places, prelude, sequences
 from .integers import ZERO
 from .ir import Local, const
 from .values import FALSE, NONE, Bool, Int, Items, Ref, Static, Text, Value, integer, kind_name
@@ -56,6 +56,8 @@ def _insert(flow: Flow, items: Value, index: Value, item: Value, /) -> Value:
     ref = _grown(flow, items)
     assert isinstance(ref.ty, ListType)
     stored = places.to_store(flow, item, ref, ref.ty.element)
+    # Unlike a slice's bound, CPython does not clamp an index beyond 63 bits.
+    integers.fitted(flow, numbers.as_int(flow, index), I64)
     at = integers.clamped(flow, sequences.from_start(flow, ref, index), ZERO, sequences.length(flow, ref))
     _will_move(flow, ref, at)
     places.edit(flow, ref, "Insert", integers.operand(flow, at, USIZE), stored)
