@@ -57,8 +57,9 @@ pub struct Loaded {
     /// Shared by all versions that differ only in their handlers. Its functions do nothing.
     descriptor: &'static TypeDescriptor,
     tables: Vec<TableDescriptor>,
-    /// By ascending kind.
     entries: Vec<Entry>,
+    /// By the lower byte of a kind, which is a hash: where in `entries` to begin the search.
+    starts: [u8; 256],
     upgrade: Option<Entry>,
     handlers: Box<dyn Handlers>,
 }
@@ -91,7 +92,10 @@ impl Loaded {
         let entries = package.program.handlers.iter().enumerate().map(entry);
         let mut entries = entries.collect::<Result<Vec<_>, String>>()?;
         let upgrade = entries.extract_if(.., |it| package.upgrade().is_some_and(|found| found.kind == it.kind)).next();
-        entries.sort_by_key(|it| it.kind);
+        let mut starts = [0; 256];
+        for (at, entry) in entries.iter().enumerate().rev() {
+            starts[usize::from(entry.kind as u8)] = u8::try_from(at).unwrap_or(u8::MAX);
+        }
         Ok(Arc::new(Self {
             code_hash: ringfleet_abi::hash::fnv1a64(bytes),
             handlers: compile(&package, &tables)?,
@@ -99,6 +103,7 @@ impl Loaded {
             descriptor,
             tables,
             entries,
+            starts,
             upgrade,
         }))
     }
@@ -131,8 +136,8 @@ impl Loaded {
     /// # Errors
     /// As there.
     pub fn handle(&self, state: &mut [u8], incoming: &Envelope, ctx: &mut Ctx<'_>) -> Result<(), Fault> {
-        let found = self.entries.binary_search_by_key(&incoming.kind, |entry| entry.kind);
-        let entry = &self.entries[found.map_err(|_| Fault::BadMessage)?];
+        let candidates = &self.entries[self.starts[usize::from(incoming.kind as u8)].into()..];
+        let entry = candidates.iter().find(|entry| entry.kind == incoming.kind).ok_or(Fault::BadMessage)?;
         let slots = usize::from(incoming.following_slots()) + 1;
         if slots != ringfleet_abi::slots::slots_for(entry.bytes) || incoming.message_len() != entry.bytes {
             return Err(Fault::BadMessage);

@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `emit` | a function as Cranelift IR |
+//! | `inline` | which calls are inlined |
 //! | `runtime` | what generated code calls |
 //! | `equality` | compares values with parts |
 //!
@@ -12,12 +13,14 @@
 
 mod emit;
 mod equality;
+mod inline;
 mod runtime;
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 
+use cranelift_codegen::ir::Function;
 use cranelift_frontend::FunctionBuilderContext;
 use cranelift_jit::{JITBuilder, JITModule};
 use cranelift_module::{Module as _, default_libcall_names};
@@ -27,6 +30,7 @@ use ringfleet_ir::FUEL_PER_MESSAGE;
 use ringfleet_ir::package::Package;
 
 use self::emit::Unit;
+use self::inline::Leaves;
 use self::runtime::Env;
 
 type Entry = unsafe extern "C" fn(env: *mut Env<'_, '_>, state: *mut u8, message: *const u8) -> u32;
@@ -79,10 +83,16 @@ fn build(package: &Package, tables: &[TableDescriptor]) -> Result<Compiled, Box<
         unit.ids.push(module.declare_anonymous_function(&emit::signature(program, function, module))?);
     }
     let (mut context, mut scratch) = (module.make_context(), FunctionBuilderContext::new());
-    for (at, function) in program.functions.iter().enumerate() {
-        context.func.signature = emit::signature(program, function, module);
-        emit::function(&mut unit, module, function, &mut context.func, &mut scratch);
-        module.define_function(unit.ids[at], &mut context).map_err(|error| format!("{error:?}"))?;
+    let mut bodies = vec![Function::new(); program.functions.len()];
+    for (function, body) in program.functions.iter().zip(&mut bodies) {
+        body.signature = emit::signature(program, function, module);
+        emit::function(&mut unit, module, function, body, &mut scratch);
+    }
+    let mut leaves = Leaves::of(&bodies);
+    for (id, body) in unit.ids.iter().zip(&bodies) {
+        context.func = body.clone();
+        context.inline(&mut leaves)?;
+        module.define_function(*id, &mut context).map_err(|error| format!("{error:?}"))?;
         module.clear_context(&mut context);
     }
     module.finalize_definitions()?;
