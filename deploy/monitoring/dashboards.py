@@ -284,6 +284,18 @@ NODE = Board(
         Panel("Types that fail to load", "short", "1 while one does.", by("instance, type", "@type_load_failing")),
         Panel("Traffic from other nodes", "mps", "Messages accepted.", by("instance", rate("@agent_node_in_total"))),
         Panel("Run length", "short", "Mean messages per packed run. The agent's cost is per run.", RUN_LENGTH),
+        Panel(
+            "Messages in trunks",
+            "ops",
+            "Messages from links that mix the shards of a set. They cost the same for any number of shards.",
+            by("instance", rate("@agent_trunk_messages_total")),
+        ),
+        Panel(
+            "Channels detached from trunks",
+            "ops",
+            "A channel is detached when its shard moves, pauses or pushes back. Its messages cost more until it joins again.",
+            by("instance", rate("@agent_trunk_detached_total")),
+        ),
         Panel("Run buffers", "bytes", "Held by waiting runs.", by("instance", "@agent_run_buffer_bytes")),
         Panel("Dead letters", "mps", "By reason.", by("reason", rate("@messages_dead_lettered_total"))),
         Panel("Lost messages", "mps", "By reason.", by("reason", rate("@messages_lost_total"))),

@@ -77,6 +77,9 @@ pub struct NodeOptions {
     /// For tests: the size of the pieces in which migrating shards are captured.
     #[doc(hidden)]
     pub migration_piece_bytes: Option<u32>,
+    /// For tests: the fewest shards of a set whose channels join trunks.
+    #[doc(hidden)]
+    pub trunk_shards_min: Option<u16>,
 }
 
 /// Learns of a node's joins before the coordinators do.

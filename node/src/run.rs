@@ -184,6 +184,7 @@ async fn run_agent(
         checkpoints_drain: options.checkpoints_drain,
         actor_bytes: actor_bytes.and_then(|bytes| bytes.checked_div(cpu_devices)),
         migration_piece_bytes: options.migration_piece_bytes,
+        trunk_shards_min: options.trunk_shards_min,
         key_text_bytes: options.key_text_memory_bytes.unwrap_or_else(|| crate::memory::default_queue_bytes(&env)),
     };
     let outcome = node.incarnations(stop).await;
@@ -407,6 +408,7 @@ struct Node {
     /// Of each CPU device.
     actor_bytes: Option<u64>,
     migration_piece_bytes: Option<u32>,
+    trunk_shards_min: Option<u16>,
     key_text_bytes: u64,
 }
 
@@ -547,6 +549,9 @@ impl Node {
             proto.set_actor_memory(bytes);
         }
         proto.set_key_text_memory(self.key_text_bytes);
+        if let Some(shards) = self.trunk_shards_min {
+            proto.set_trunk_shards_min(shards);
+        }
         if let Some(bytes) = self.migration_piece_bytes {
             proto.set_migration_piece_bytes(bytes);
         }

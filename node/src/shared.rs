@@ -191,6 +191,13 @@ impl Past {
 }
 
 impl Snapshot {
+    /// Channels that are attached to trunks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trunk_channels(&self) -> u64 {
+        self.telemetry.runs.trunks.channels
+    }
+
     /// What this incarnation's devices changed of their code is of the past now.
     pub fn bury_changes(&mut self) {
         for (place, ended) in std::mem::take(&mut self.code_changes) {

@@ -122,6 +122,9 @@ impl Telemetry {
             *all = (all.0 + new.0, all.1 + new.1);
         }
         (all.buffer_bytes, all.compactions) = (new.buffer_bytes, all.compactions + new.compactions);
+        all.trunks.messages += new.trunks.messages;
+        all.trunks.detached += new.trunks.detached;
+        all.trunks.channels = new.trunks.channels;
     }
 
     /// Recomputes each device's skew when a window has ended.
@@ -145,7 +148,7 @@ impl Telemetry {
 
     /// The incarnation has ended: gauges fall to zero, and the next devices count from zero.
     pub(crate) fn reset_devices(&mut self) {
-        self.runs.buffer_bytes = 0;
+        (self.runs.buffer_bytes, self.runs.trunks.channels) = (0, 0);
         self.hot_keys.clear();
         self.sets.values_mut().for_each(|set| set.last_handled.clear());
         for device in self.devices.values_mut() {

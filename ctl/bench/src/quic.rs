@@ -9,7 +9,7 @@ use ringfleet_env::Env;
 use ringfleet_link::{
     Alpn, ClusterCa, Endpoint, Expect, FrameReceiver, FrameSender, Identity, LinkConfig, Role, RoleSet, Validity,
 };
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use super::latency::Latencies;
 use super::threads::{Work, on_own_runtime};
@@ -42,12 +42,12 @@ pub(crate) async fn streams(
             _ => Err(CtlError::failed(ATTEMPT, format!("the receiver did not count {count} bytes"))),
         }
     };
-    Ok(Work::total(&try_join_all((0..connections).map(|_| with_stream(env, send))).await?))
+    Ok(Work::total(&try_join_all((0..connections).map(|_| with_stream(env, 1, send))).await?))
 }
 
 /// Sends one record at a time and waits for its echo.
 pub(crate) async fn round_trips(env: &Env, duration: Duration) -> CtlResult<(Latencies, Duration)> {
-    with_stream(env, async move |env: Env, mut sender: FrameSender, mut receiver: FrameReceiver| {
+    with_stream(env, 1, async move |env: Env, mut sender: FrameSender, mut receiver: FrameReceiver| {
         let (mut latencies, started) = (Latencies::new(), env.now());
         loop {
             let (record, sent) = ([latencies.count() as u8; RECORD_BYTES], env.now());
@@ -64,9 +64,58 @@ pub(crate) async fn round_trips(env: &Env, duration: Duration) -> CtlResult<(Lat
     .await
 }
 
-/// Runs `drive` on a stream whose other end is [`serve`].
+/// A stream that many tasks share for their round trips.
+#[derive(Clone)]
+pub(crate) struct Echo(mpsc::UnboundedSender<(u64, oneshot::Sender<u64>)>);
+
+impl Echo {
+    /// Sends a record with this number, and waits until it is back.
+    pub(crate) async fn round_trip(self, number: u64) -> CtlResult {
+        let (echoed, echo) = oneshot::channel();
+        self.0.send((number, echoed)).map_err(failed)?;
+        match echo.await.map_err(failed)? {
+            back if back == number => Ok(()),
+            _ => Err(CtlError::failed(ATTEMPT, "a record came back changed")),
+        }
+    }
+}
+
+/// Runs `drive` on so many threads. The records that wait when the stream is free leave together, as a session's asks do.
+pub(crate) async fn with_echo<T: Send + 'static>(
+    env: &Env,
+    threads: usize,
+    drive: impl AsyncFnOnce(Env, Echo) -> CtlResult<T> + Send + 'static,
+) -> CtlResult<T> {
+    with_stream(env, threads, async move |env: Env, mut sender: FrameSender, mut receiver: FrameReceiver| {
+        let ((echo, mut wanted), (sent, mut awaited)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let writing = async move {
+            let mut batch: Vec<(u64, oneshot::Sender<u64>)> = Vec::new();
+            while wanted.recv_many(&mut batch, usize::MAX).await > 0 {
+                for (number, echoed) in batch.drain(..) {
+                    sender.queue(&number.to_le_bytes().repeat(RECORD_BYTES / 8)).ok()?;
+                    sent.send(echoed).ok()?;
+                }
+                sender.flush().await.ok()?;
+            }
+            Some(())
+        };
+        let reading = async move {
+            while let Some(record) = receiver.recv().await.ok()? {
+                _ = awaited.recv().await?.send(u64::from_le_bytes(*record.first_chunk()?));
+            }
+            Some(())
+        };
+        // A failure shows in the round trips that wait.
+        let _task = env.spawn("echo", async move { _ = tokio::join!(writing, reading) }).abort_on_drop();
+        drive(env, Echo(echo)).await
+    })
+    .await
+}
+
+/// Runs `drive` on so many threads, with a stream whose other end is [`serve`].
 async fn with_stream<T: Send + 'static>(
     env: &Env,
+    threads: usize,
     drive: impl AsyncFnOnce(Env, FrameSender, FrameReceiver) -> CtlResult<T> + Send + 'static,
 ) -> CtlResult<T> {
     let validity = Validity::from_now(env.wall_ms(), Duration::from_secs(24 * 3600));
@@ -92,7 +141,7 @@ async fn with_stream<T: Send + 'static>(
             _ = ended => Ok(()),
         }
     });
-    let client = on_own_runtime(env, 1, async move |env| {
+    let client = on_own_runtime(env, threads, async move |env| {
         let (_running, endpoint) = (running, bind(&env, from)?);
         let (address, expect) = (address.await.map_err(failed)?, Expect::named(Role::Node, "to"));
         let connection = endpoint.connect(address, Alpn::Data, expect, CONNECT_TIMEOUT).await.map_err(failed)?;

@@ -113,6 +113,14 @@ pub enum Mutant {
     ZombieWriter,
     /// A checkpoint leaves out the messages that were in a device when its shadow was made.
     ShadowOmitsMessages,
+    /// A receiver drops a channel's rows of a trunk without refusing its attempt.
+    TrunkDetachedUntold,
+    /// A filter does not learn of the rows that came in a trunk.
+    TrunkRowsUncounted,
+    /// A trunk's rows are acknowledged as handled when they have come.
+    TrunkAckedEarly,
+    /// A channel that leaves its trunk takes its sent rows for unsent.
+    TrunkRowsUnsent,
 }
 
 impl Mutant {
@@ -171,6 +179,10 @@ impl Mutant {
         Self::CheckpointOmitsChannels,
         Self::ZombieWriter,
         Self::ShadowOmitsMessages,
+        Self::TrunkDetachedUntold,
+        Self::TrunkRowsUncounted,
+        Self::TrunkAckedEarly,
+        Self::TrunkRowsUnsent,
     ];
 }
 

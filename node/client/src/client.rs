@@ -60,6 +60,7 @@ pub struct Client {
     window: usize,
     versions: Versions,
     trace_one_in: u32,
+    trunk_shards_min: u16,
     /// Each session that has not ended has a receiver; what is sent ends it.
     sessions: Arc<watch::Sender<()>>,
 }
@@ -111,6 +112,7 @@ impl Client {
             window: window.max(1),
             versions,
             trace_one_in: 0,
+            trunk_shards_min: ringfleet_runs::MIXED_SHARDS_MIN,
             sessions,
         })
     }
@@ -119,6 +121,13 @@ impl Client {
     #[must_use]
     pub fn tracing_one_in(self, messages: u32) -> Self {
         Self { trace_one_in: messages, ..self }
+    }
+
+    /// For tests: its sessions use trunks for sets with so many shards.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_trunk_shards_min(self, shards: u16) -> Self {
+        Self { trunk_shards_min: shards, ..self }
     }
 
     /// The runtime, clock and network that the client uses.
@@ -248,8 +257,8 @@ impl Client {
             AdminAnswer::Session { session } => SessionId(session),
             other => return Err(unexpected(&other)),
         };
-        let dialler =
-            Dialler { endpoint: self.endpoint.clone(), striper: self.striper.clone(), versions: self.versions };
+        let (endpoint, striper) = (self.endpoint.clone(), self.striper.clone());
+        let dialler = Dialler { endpoint, striper, versions: self.versions, trunk_shards_min: self.trunk_shards_min };
         let running = self.sessions.subscribe();
         let session =
             Session::start(&self.env, dialler, &client.coordinators, session, directory, self.window, running);

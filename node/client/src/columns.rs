@@ -2,7 +2,8 @@
 //!
 //! The caller of a long batch reserves room in the window under the session's lock, sorts its messages by shard without the lock, and
 //! queues the bundle. So several threads sort at once, and the driver only moves descriptors. Shorter batches are [`Gathered`], and the
-//! driver sorts them together. The runs are also what is sent again.
+//! driver sorts them together. The runs are also what is sent again. For a set with many shards they are packed in their
+//! own order instead, and travel in trunks.
 
 use std::time::Duration;
 
@@ -17,7 +18,9 @@ use crate::gathered::Gathered;
 use crate::session::{Session, SetRoute, Shared, State, Tell};
 
 /// Sorting pays from so many messages for each shard of the set.
-const MEAN_RUN_MIN: usize = 4;
+pub(crate) const MEAN_RUN_MIN: usize = 4;
+/// So many tells to a mixed set are packed by their caller.
+const MIXED_BATCH: usize = 1024;
 /// With so many for each shard, the cost of a run hardly counts, and nothing waits for more.
 pub(crate) const MEAN_RUN_ENOUGH: usize = 128;
 /// Fewer messages that are alike are queued as envelopes.
@@ -64,13 +67,25 @@ pub(crate) enum Columns {
 }
 
 impl SetRoute {
-    /// The fewest messages that are worth sorting.
+    /// Packs rows as one run for the set, or sorts them by shard if that makes long runs or the set is not mixed.
+    pub(crate) fn bundle<'a>(
+        self,
+        rows: Rows<impl ExactSizeIterator<Item = u64> + Clone, impl Iterator<Item = &'a [u8]>>,
+    ) -> Bundle {
+        let is_short = rows.keys.len() < MEAN_RUN_ENOUGH * usize::from(self.shards);
+        if self.is_mixed && is_short { rows.mix() } else { rows.sort() }
+    }
+
+    /// The fewest messages that are worth packing.
     pub(crate) fn sorted_min(self) -> usize {
-        MEAN_RUN_MIN * usize::from(self.shards)
+        if self.is_mixed { GATHERED_MIN } else { MEAN_RUN_MIN * usize::from(self.shards) }
     }
 
     /// The fewest tells that their caller sorts.
     fn long_batch(self) -> usize {
+        if self.is_mixed {
+            return MIXED_BATCH;
+        }
         (MEAN_RUN_ENOUGH / 2 * usize::from(self.shards)).min(SORTED_MAX / 2).max(self.sorted_min())
     }
 
@@ -163,7 +178,7 @@ impl Shared {
         let (first_ask, flags) = part.as_ref().map_or((None, Flags::NONE), |part| (Some(part.first), Flags::ASK));
         let header = self.header(first, flags);
         let bundle =
-            Rows { header, sharding: Sharding::new(route.keys, route.shards), keys, payloads, first_ask }.sort();
+            route.bundle(Rows { header, sharding: Sharding::new(route.keys, route.shards), keys, payloads, first_ask });
         let mut state = self.lock();
         if state.ended.is_none() {
             let after = state.queue.len();

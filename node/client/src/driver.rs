@@ -40,7 +40,7 @@ use ringfleet_abi::operation::Failure;
 use ringfleet_abi::slots::Assembler;
 use ringfleet_abi::{ActorId, Envelope, Flags, Incarnation, LostReason, SessionId, ShardId, Verdict};
 use ringfleet_env::{Env, Instant, TaskHandle};
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, RefusalCode, SetView, ShardView};
+use ringfleet_proto::control::{AdminAnswer, AdminVerb, Directory, MemberView, RefusalCode, ShardView};
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::wire::failed_tells::FailedTells;
 use ringfleet_proto::wire::key_texts::Response as KeyResponse;
@@ -48,7 +48,7 @@ use ringfleet_proto::wire::producers::Response as ProducerResponse;
 use ringfleet_proto::wire::streams::{FAULT_NOT_ALLOWED, Response, STREAMS_SINCE, unpack};
 use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, decode_at};
 use ringfleet_proto::{Now, Outbound, OutboundConfig, OutboundEvent, Source};
-use ringfleet_runs::Meter;
+use ringfleet_runs::{MIXED_SHARDS_MIN, Meter};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::asks::{Asks, Sent};
@@ -177,8 +177,6 @@ struct Driver {
     is_extended: bool,
     streams: Streams,
     key_texts: key_texts::KeyTexts,
-    /// Slots that have left the front of each channel, by packed shard.
-    left: IdMap<u32, u64>,
     linger: Linger,
     /// The buffers of the last gathered columns, for the next.
     spare: Option<Gathered>,
@@ -260,7 +258,6 @@ async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators
         is_extended: false,
         streams: Streams::new(directory.clone()),
         key_texts: key_texts::KeyTexts::default(),
-        left: IdMap::default(),
         linger: Linger::default(),
         spare: None,
         taken: Vec::new(),
@@ -366,8 +363,6 @@ impl Driver {
     async fn run(&mut self) {
         let mut timer = self.env.timer(self.env.now());
         while !self.is_expired {
-            // First: an answer has taken messages from the front of its channel at once, and `left` says so only from here on. Where
-            // asks lie is told by both together.
             self.handle_events();
             let now = self.now();
             let lingers = self.take_queue(Instant::from_ns(now.mono_ns));
@@ -425,7 +420,7 @@ impl Driver {
             in_flight,
             queued: state.slots().saturating_sub(in_flight),
             is_urgent: has_given_up || !state.waiters.is_empty() || !state.parts.is_empty(),
-            shards: self.shards.len(),
+            shards: if self.outbound.channels_in_trunks() > 0 { MIXED_SHARDS_MIN.into() } else { self.shards.len() },
         };
         if let Some(until) = self.linger.until(now, load) {
             return Some(until);
@@ -485,7 +480,7 @@ impl Driver {
             return None;
         }
         if self.deferred.1 <= now {
-            let is_handled = |sent: &Sent| self.left.get(&sent.shard.pack()).is_some_and(|left| sent.position < *left);
+            let is_handled = |sent: &Sent| sent.position < self.outbound.left(sent.shard);
             self.deferred = (self.asks.all().any(is_handled), now + DEFERRED_EVERY);
             if self.deferred.0 {
                 self.members.keys().copied().collect::<Vec<_>>().into_iter().for_each(|node| self.want(node));
@@ -498,7 +493,7 @@ impl Driver {
     fn awaits_journal(&self, number: u32) -> Option<ShardId> {
         let sent =
             self.has_journal.then(|| self.asks.get(number))?.filter(|sent| self.outbound.is_journaled(sent.shard))?;
-        (sent.position >= self.left.get(&sent.shard.pack()).copied().unwrap_or_default()).then_some(sent.shard)
+        (sent.position >= self.outbound.left(sent.shard)).then_some(sent.shard)
     }
 
     /// The asked shard's node holds its replies until the ask is durable. Another shard's wait here.
@@ -575,6 +570,7 @@ impl Driver {
     }
 
     fn send_frames(&mut self) {
+        self.outbound.set_trunk_shards_min(self.shared.trunk_shards_min());
         while let Some(incarnation) = self.outbound.poll_frame(0, &mut self.frame) {
             // The next frame is probably about as long; growing to it would copy it again.
             let next = Vec::with_capacity(self.frame.len() + self.frame.len() / 8);
@@ -594,16 +590,12 @@ impl Driver {
         let mut sum = Counters::default();
         while let Some(event) = self.outbound.poll_event() {
             match event {
-                OutboundEvent::Handled { shard, count } => {
-                    sum.acked += count;
-                    *self.left.entry(shard.pack()).or_default() += count;
-                }
+                OutboundEvent::Handled { count, .. } | OutboundEvent::HandledInTrunk { count } => sum.acked += count,
                 OutboundEvent::Busy { .. } => sum.busy_retries += 1,
                 OutboundEvent::Moved { .. } => sum.moved += 1,
                 OutboundEvent::Lost { shard, generation, after_seq, reason, messages } => {
                     self.lose_producer(shard, reason);
                     tracing::info!(%shard, generation, after_seq, %reason, messages = messages.len(), "channel lost");
-                    *self.left.entry(shard.pack()).or_default() += messages.len() as u64;
                     let lost = messages.iter().filter(|slot| !slot.is_continuation()).count() as u64;
                     self.shared.release(messages.len() as u64 - lost);
                     for envelope in &messages {
@@ -711,7 +703,7 @@ impl Driver {
                 if answers.source != Source::Client(self.shared.session) {
                     return Err("an acknowledgement for another session".to_owned());
                 }
-                answers.iter().for_each(|answer| self.outbound.handle_answer(now, incarnation, &answer));
+                self.outbound.handle_answers(now, incarnation, answers.iter());
                 Ok(())
             }
             Frame::Replies(replies) => {
@@ -788,8 +780,7 @@ impl Driver {
             return;
         }
         self.directory_index = directory.index;
-        let route = |set: &SetView| (set.set, SetRoute { keys: set.keys.into(), shards: set.shards });
-        self.routes = directory.sets.iter().map(route).collect();
+        self.routes = self.shared.routes(directory);
         self.shards = directory.shards.iter().map(ShardView::shard_id).collect();
         self.members = directory.members.iter().map(|member| (member.incarnation(), member.clone())).collect();
         self.outbound.handle_view(now, directory);

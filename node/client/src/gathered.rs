@@ -67,7 +67,7 @@ impl Gathered {
         let (header, sharding) = (self.header, Sharding::new(self.route.keys, self.route.shards));
         let rows =
             Rows { header, sharding, keys: self.keys.iter().copied(), payloads: self.payloads(), first_ask: None };
-        (self.len() >= self.route.sorted_min()).then(|| rows.sort())
+        (self.len() >= self.route.sorted_min()).then(|| self.route.bundle(rows))
     }
 
     pub(crate) fn envelopes(&self) -> impl Iterator<Item = Envelope> {

@@ -26,6 +26,7 @@ pub(crate) struct Dialler {
     pub(crate) endpoint: Endpoint,
     pub(crate) striper: Striper,
     pub(crate) versions: Versions,
+    pub(crate) trunk_shards_min: u16,
 }
 
 /// What a link task needs.

@@ -17,7 +17,7 @@ use ringfleet_abi::{
 };
 use ringfleet_actor::{Accepts, ActorRef, AnyActor, AnyMessage};
 use ringfleet_env::Env;
-use ringfleet_proto::control::{Directory, TypeReport};
+use ringfleet_proto::control::{Directory, Durability, SetView, TypeReport};
 use ringfleet_proto::map::IdMap;
 use ringfleet_proto::wire::failed_tells::FailedTells;
 use tokio::sync::{Notify, oneshot, watch};
@@ -154,6 +154,7 @@ pub(crate) struct Shared {
     pub(crate) env: Env,
     pub(crate) session: SessionId,
     pub(crate) window: u64,
+    trunk_shards_min: u16,
     pub(crate) coordinators: Coordinators,
     /// The latest timestamp that it has heard, or given to a traced message.
     pub(crate) clock: HlcClock,
@@ -221,6 +222,8 @@ pub(crate) struct State {
 pub(crate) struct SetRoute {
     pub(crate) keys: KeySpace,
     pub(crate) shards: u16,
+    /// Whether its messages are likely to travel in trunks, and so need no sorting.
+    pub(crate) is_mixed: bool,
 }
 
 impl Session {
@@ -238,6 +241,7 @@ impl Session {
             env: env.clone(),
             session,
             window: window as u64,
+            trunk_shards_min: dialler.trunk_shards_min,
             coordinators: coordinators.clone(),
             clock: HlcClock::default(),
             trace_one_in: AtomicU32::new(0),
@@ -538,15 +542,24 @@ impl Shared {
         self.work.notify_one();
     }
 
+    /// The fewest shards of a set whose channels join trunks. A producer's frames need each record's place in its channel.
+    pub(crate) fn trunk_shards_min(&self) -> u16 {
+        if self.feed.get().is_some() { u16::MAX } else { self.trunk_shards_min }
+    }
+
+    pub(crate) fn routes(&self, directory: &Directory) -> IdMap<u16, SetRoute> {
+        let route = |set: &SetView| {
+            let is_mixed = set.shards >= self.trunk_shards_min() && set.durability != Durability::Journal;
+            (set.set, SetRoute { keys: set.keys.into(), shards: set.shards, is_mixed })
+        };
+        directory.sets.iter().map(route).collect()
+    }
+
     /// Takes over what a directory says.
     pub(crate) fn adopt(&self, directory: &Arc<Directory>) {
         *self.directory.lock().unwrap_or_else(PoisonError::into_inner) = directory.clone();
         let mut state = self.lock();
-        state.sets = directory
-            .sets
-            .iter()
-            .map(|set| (set.set, SetRoute { keys: set.keys.into(), shards: set.shards }))
-            .collect();
+        state.sets = self.routes(directory);
         state.names = directory.sets.iter().map(|set| (set.set, (set.name.clone(), set.actor_type.clone()))).collect();
         state.recoveries.see(directory);
         state.tags = directory.sets.iter().map(|set| (set.tag, set.set_id())).collect();

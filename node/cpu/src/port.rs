@@ -187,7 +187,8 @@ impl Port {
                 slots.iter().take_while(|slot| self.push_to(WorkerIndex(self.worker_of(slot)), slot)).count()
             }
             Part::Packed(run, rows) => {
-                rows.len() * usize::from(self.push_run_to(WorkerIndex(self.worker_of(&run.route())), run.slice(rows)))
+                let worker = run.worker(|envelope| WorkerIndex(self.worker_of(envelope)));
+                rows.len() * usize::from(self.push_run_to(worker, run.slice(rows)))
             }
         }
     }

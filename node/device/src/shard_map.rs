@@ -15,6 +15,12 @@ impl ShardMap {
         Self(Sharding::new(keys, shards))
     }
 
+    /// How many shards the set has.
+    #[inline]
+    pub fn shards(&self) -> u16 {
+        self.0.shards()
+    }
+
     /// Whether actors are found through tables.
     #[inline]
     pub fn is_hashed(&self) -> bool {

@@ -563,7 +563,7 @@ impl<M: Member + ?Sized> GroupDevice<M> {
                 envelopes.iter().take_while(push).count()
             }
             Part::Packed(run, rows) => {
-                let (member, own) = self.place(self.routing.worker_of(&run.route()));
+                let (member, own) = self.place(run.worker(|envelope| self.routing.worker_of(envelope)));
                 let taken =
                     self.members[member].as_mut().map_or(rows.len(), |member| member.push_run_to(own, run, rows));
                 self.accounts[member].pushed += taken as u64;
@@ -622,8 +622,7 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
             outlets.push((outlet, taken));
         }
         let push = move |queue: &mut Queue| {
-            let mut push_to = |route: &Envelope, push: &dyn Fn(&mut dyn MemberIngress, WorkerIndex) -> usize| {
-                let worker = routing.worker_of(route);
+            let mut push_to = |worker: WorkerIndex, push: &dyn Fn(&mut dyn MemberIngress, WorkerIndex) -> usize| {
                 let (inlet, count, _) = &mut inlets[usize::from(worker.0 / each)];
                 let taken = push(&mut **inlet, WorkerIndex(worker.0 % each));
                 *count += taken as u64;
@@ -632,10 +631,13 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
             let taken = queue.feed(|part| match part {
                 Part::Plain(slots) => slots
                     .iter()
-                    .take_while(|slot| push_to(slot, &|inlet, own| inlet.push_to(own, slot).into()) > 0)
+                    .take_while(|slot| {
+                        push_to(routing.worker_of(slot), &|inlet, own| inlet.push_to(own, slot).into()) > 0
+                    })
                     .count(),
                 Part::Packed(run, rows) => {
-                    push_to(&run.route(), &|inlet, own| inlet.push_run_to(own, run, rows.clone()))
+                    let worker = run.worker(|envelope| routing.worker_of(envelope));
+                    push_to(worker, &|inlet, own| inlet.push_run_to(own, run, rows.clone()))
                 }
             });
             for (inlet, count, pushed) in &mut inlets {

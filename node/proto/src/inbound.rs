@@ -21,6 +21,7 @@
 
 mod durability;
 mod migration;
+mod trunks;
 mod unread;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -29,8 +30,9 @@ use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Incarnation, LostReason, ShardId};
 use ringfleet_runs::Queue;
 
+pub(crate) use self::trunks::{Notice, trunk_ack};
 pub(crate) use self::unread::Unread;
-use crate::limits::{FILTERS_MAX, SOURCES_MAX, TOMBSTONES_MAX};
+use crate::limits::{ACCEPTED_UNTOLD_MAX, FILTERS_MAX, SOURCES_MAX, TOMBSTONES_MAX};
 use crate::map::IdMap;
 use crate::now::NS_PER_MS;
 use crate::peer::{LinkId, Source};
@@ -100,8 +102,10 @@ struct Filter {
     handled: u64,
     /// The attempt that was last refused, so that each is refused once.
     refused_attempt: Option<u32>,
-    /// An attempt that was refused at a run of duplicates. Its next run leaves no gap, and must not be accepted all the same.
+    /// An attempt that was refused at a run of duplicates, or by a detachment. Its next run leaves no gap, and must not be accepted all the same.
     closed_attempt: Option<u32>,
+    /// Whether its channel's further messages come in a trunk.
+    is_attached: bool,
     /// Whether an acknowledgement is due.
     dirty: bool,
     version: u32,
@@ -118,6 +122,8 @@ struct Sender {
     dirty: Vec<u32>,
     /// Answers that are due, in order.
     answers: Vec<Answer>,
+    /// One for each of its trunks whose acknowledgement is due.
+    trunk_acks: Vec<Answer>,
     /// Whether it stands in the list of sources with something due.
     listed: bool,
     generation_max: u32,
@@ -160,6 +166,8 @@ pub struct Inbound {
     due: VecDeque<u32>,
     /// Whether something due is more than that messages were accepted.
     due_urgent: bool,
+    /// Messages that were accepted since nothing was due.
+    untold: u64,
     next_sweep_ns: u64,
     stats: InboundStats,
     /// Contrast case of the checkers: lets duplicates through.
@@ -202,6 +210,7 @@ impl Inbound {
             generation_floor: 0,
             due: VecDeque::new(),
             due_urgent: false,
+            untold: 0,
             next_sweep_ns: 0,
             stats: InboundStats::default(),
             #[cfg(test)]
@@ -247,6 +256,7 @@ impl Inbound {
             filters: Vec::new(),
             dirty: Vec::new(),
             answers: Vec::new(),
+            trunk_acks: Vec::new(),
             listed: false,
             generation_max: 0,
             outstanding: 0,
@@ -278,6 +288,7 @@ impl Inbound {
         let sender = &mut self.sources[slot as usize];
         sender.link = link;
         sender.answers.clear();
+        sender.trunk_acks.clear();
         if link.is_some() && !sender.dirty.is_empty() {
             self.list(slot);
         }
@@ -394,6 +405,7 @@ impl Inbound {
 
     fn drop_filter(&mut self, slot: u32) {
         let filter = &mut self.filters[slot as usize];
+        assert!(!filter.is_attached, "C3: a channel is detached before its filter ends");
         filter.live = false;
         filter.dirty = false;
         filter.version = filter.version.wrapping_add(1);
@@ -495,6 +507,7 @@ impl Inbound {
             handled: 0,
             refused_attempt: None,
             closed_attempt: None,
+            is_attached: false,
             dirty: false,
             version: 0,
             live: true,
@@ -534,6 +547,7 @@ impl Inbound {
         filter.refused_attempt = None;
         let source = filter.source;
         self.sources[source as usize].outstanding += u64::from(count);
+        self.untold += u64::from(count);
         self.mark_dirty(id.slot);
     }
 
@@ -608,6 +622,7 @@ impl Inbound {
             at > filter.handled || is_on(Mutant::AckBeforeHandled),
             "C4: what was acknowledged as handled is never refused"
         );
+        assert!(!filter.is_attached, "C3: only the end of a channel is taken back");
         filter.accepted = at - 1;
         filter.refused_attempt = None;
         true
@@ -682,12 +697,20 @@ impl Inbound {
     /// soon.
     #[must_use]
     pub fn has_urgent(&self) -> bool {
-        self.due_urgent && self.has_due()
+        (self.due_urgent || self.untold >= ACCEPTED_UNTOLD_MAX) && self.has_due()
     }
 
     /// Takes up to `room` answers for the next source that has some due and a link. Refusals go first, because each says more
     /// than the acknowledgement that follows from it.
     pub fn poll_answers(&mut self, room: usize, into: &mut Vec<Answer>) -> Option<(LinkId, Source)> {
+        let found = self.take_answers(room, into);
+        if self.due.is_empty() {
+            (self.due_urgent, self.untold) = (false, 0);
+        }
+        found
+    }
+
+    fn take_answers(&mut self, room: usize, into: &mut Vec<Answer>) -> Option<(LinkId, Source)> {
         for _ in 0..self.due.len() {
             let slot = self.due.pop_front()?;
             let sender = &mut self.sources[slot as usize];
@@ -709,7 +732,10 @@ impl Inbound {
                     handled_through: filter.handled,
                 });
             }
-            if sender.answers.is_empty() && sender.dirty.is_empty() {
+            // Only room that both have left, because a trunk's acknowledgement relies on all of them.
+            let trunks = sender.trunk_acks.len().min(room - answers - acks);
+            into.extend(sender.trunk_acks.drain(..trunks));
+            if sender.answers.is_empty() && sender.dirty.is_empty() && sender.trunk_acks.is_empty() {
                 sender.listed = false;
             } else {
                 self.due.push_back(slot);
@@ -718,7 +744,6 @@ impl Inbound {
                 return Some((link, sender.source));
             }
         }
-        self.due_urgent = false;
         None
     }
 }

@@ -76,6 +76,21 @@ pub const BACKOFF_MS_FIRST: u64 = 5;
 /// The longest pause after `Busy`.
 pub const BACKOFF_MS_MAX: u64 = 250;
 
+/// A channel joins its trunk with a run that is shorter than this. Longer runs cost less by themselves.
+pub(crate) const TRUNK_RUN_MAX: usize = 128;
+/// A channel that has left its trunk stays out for this long; each further time in a row, twice as long.
+pub(crate) const TRUNK_REST_MS_FIRST: u64 = 100;
+/// The longest such rest.
+pub(crate) const TRUNK_REST_MS_MAX: u64 = 3_200;
+/// A worker is taken off a trunk when it has kept the acknowledgement of [`TRUNK_LAG_ROWS`] finished messages back for this long.
+pub(crate) const TRUNK_LAG_MS: u64 = 20;
+/// See [`TRUNK_LAG_MS`].
+pub(crate) const TRUNK_LAG_ROWS: u64 = 8 << 10;
+/// The same for any number of messages.
+pub(crate) const TRUNK_LAG_MS_MAX: u64 = 250;
+/// A trunk ends when nothing has come in it for this long.
+pub(crate) const TRUNK_IDLE_MS: u64 = 10_000;
+
 /// Envelopes accepted for one worker and not yet in its ingress ring. Beyond it: `Busy`.
 pub const PENDING_WORKER_MAX: usize = 8 << 10;
 /// A fast worker may have as many as it has finished in this time, so that its senders seldom meet `Busy` and its backoff.
@@ -103,9 +118,10 @@ pub const VIEW_WAIT_MS_MAX: u64 = 5_000;
 pub const CONNECT_MS_FIRST: u64 = 10;
 /// The longest pause between two attempts to connect.
 pub const CONNECT_MS_MAX: u64 = 500;
-/// Acknowledgements wait so long for more of their kind, unless none was sent for that time. Those that only say "accepted" always wait
-/// so long, or until something was handled; with replies all of them go at once.
-pub const ACK_INTERVAL_NS: u64 = 200_000;
+/// An acknowledgement that only says "accepted" waits so long for one that says more.
+pub const ACCEPTED_DELAY_NS: u64 = 5_000_000;
+/// It does not wait once so many messages have been accepted, because their sender's window needs it.
+pub(crate) const ACCEPTED_UNTOLD_MAX: u64 = 1024;
 /// Frame buffers kept for reuse.
 pub const SPARE_FRAMES_MAX: usize = 64;
 /// Generations of a source. A sender that would pass it stops for good; nobody gets there by honest losses.

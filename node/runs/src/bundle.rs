@@ -8,16 +8,21 @@
 //!   columns     of all rows, with the layout and the base that the marker states
 //! ```
 
+use std::ops::Range;
+
 use ringfleet_abi::envelope::FLAGS_SHIFT;
-use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::{Envelope, Flags, SessionId, SetId, ShardId};
 
-use crate::columns::SIMPLE_BITS;
-use crate::{Block, Buffer, Layout, Run};
+use crate::{Block, Buffer, Layout, Run, is_simple};
 
 /// The kind of a marker. No status has this code.
 const KIND_BUNDLE: u16 = u16::MAX;
 const MARKER_BITS: u16 = Flags::CONTROL.bits() << FLAGS_SHIFT;
+
+/// A set with so many shards would have short runs, so its messages travel in their own order.
+pub const MIXED_SHARDS_MIN: u16 = 32;
+/// A GPU's runs to one set are joined if there are many, and they are shorter than this on average.
+const MEAN_RUN_APART: usize = 32;
 
 /// An entry of the directory.
 type Listed = [u32; 4];
@@ -31,6 +36,8 @@ pub enum Destination {
     Session(SessionId),
     /// Published messages, by the topic's tag.
     Topic(u32),
+    /// Messages for any shards of a set.
+    Set(SetId),
 }
 
 impl Destination {
@@ -38,7 +45,7 @@ impl Destination {
     /// answers for a message to an actor.
     #[inline(always)]
     pub fn of(envelope: &Envelope, shard_of: impl FnOnce() -> Option<(ShardId, u64)>) -> Option<(Self, u64)> {
-        if envelope.bits & !SIMPLE_BITS != 0 || envelope.payload_len() > PAYLOAD_BYTES_MAX {
+        if !is_simple(envelope) {
             return None;
         }
         if envelope.to_set != SetId::CLIENT.0 {
@@ -58,6 +65,7 @@ impl Destination {
             Self::Shard(shard) => 1 << 32 | u64::from(shard.pack()),
             Self::Session(session) => 2 << 32 | u64::from(session.0),
             Self::Topic(tag) => 3 << 32 | u64::from(tag),
+            Self::Set(set) => 4 << 32 | u64::from(set.0),
         }
     }
 
@@ -112,14 +120,22 @@ impl Bundle {
         let mut directory: Vec<Listed> =
             directory.chunks_exact(size_of::<Listed>()).map(bytemuck::pod_read_unaligned).collect();
         directory.sort_unstable_by_key(|&[_, _, first, _]| first);
-        let mut end = 0_usize;
-        let run = |[class, id, first, rows]: Listed| {
+        let is_mixed = runs >= MIXED_SHARDS_MIN.into() && messages < runs * MEAN_RUN_APART;
+        let (mut end, mut ranges) = (0_usize, Vec::<(Destination, Range<usize>)>::new());
+        for [class, id, first, rows] in directory {
             let range = end..end.checked_add(rows as usize)?;
             end = range.end;
             let is_next = first as usize == range.start && !range.is_empty() && range.end <= messages;
-            Some((Destination::listed(class, id).filter(|_| is_next)?, Run::new(&buffer, &block, range)))
-        };
-        let runs = directory.into_iter().map(run).collect::<Option<Vec<_>>>()?;
+            let destination = match Destination::listed(class, id).filter(|_| is_next)? {
+                Destination::Shard(shard) if is_mixed => Destination::Set(shard.set),
+                other => other,
+            };
+            match ranges.last_mut().filter(|(last, _)| *last == destination) {
+                Some((_, last)) => last.end = end,
+                None => ranges.push((destination, range)),
+            }
+        }
+        let runs = ranges.into_iter().map(|(to, range)| (to, Run::new(&buffer, &block, range))).collect();
         (end == messages).then(|| Self { buffer: buffer.clone(), runs, messages })
     }
 }
@@ -151,5 +167,17 @@ mod tests {
         for wrong in [[3, 6, 1, 2], [3, 6, 2, 2], [3, 6, 2, 0], [3, 6, 2, u32::MAX], [0, 6, 2, 1]] {
             assert_eq!(decode([wrong, [2, 5, 0, 2]], &[7, 8, 9]), None, "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn many_short_runs_become_one_for_each_set() {
+        let shard = |row: u32| ShardId::new(SetId(1 + (row / 30) as u16), ringfleet_abi::ShardIndex(row as u16));
+        let directory: Vec<Listed> = (0..40).map(|row| [1, shard(row).pack(), row, 1]).collect();
+        let keys: Vec<u32> = (0..40).collect();
+        let bytes = [bytemuck::cast_slice(&directory), bytemuck::cast_slice(&keys)].concat::<u8>();
+        let marker = Envelope { to_key: 40, from_key: 40, hlc: 2, ..Envelope::default() };
+        let runs = Bundle::decode(&marker, bytes).expect("it is well formed").runs;
+        let found = runs.iter().map(|(to, run)| (*to, run.get(0).to_key, run.len()));
+        assert!(found.eq([(Destination::Set(SetId(1)), 0, 30), (Destination::Set(SetId(2)), 30, 10)]));
     }
 }

@@ -18,12 +18,19 @@ use ringfleet_abi::{Envelope, Flags};
 /// Bytes before the first column.
 pub const BASE_BYTES: usize = size_of::<Base>();
 /// The bits that an ordinary message of one slot may have.
-pub(crate) const SIMPLE_BITS: u16 = LEN_MASK | Flags::ASK.with(Flags::REPLY).with(Flags::TRACE).bits() << FLAGS_SHIFT;
+const SIMPLE_BITS: u16 = LEN_MASK | Flags::ASK.with(Flags::REPLY).with(Flags::TRACE).bits() << FLAGS_SHIFT;
 pub(crate) const FIELDS: usize = 5;
 const WIDTHS: [usize; 4] = [0, 2, 4, 8];
 
 pub(crate) type Fields = [u64; FIELDS];
 type Payload = [u64; PAYLOAD_BYTES_MAX / 8];
+
+/// Whether it is an ordinary message of one slot: no long message, broadcast, operation or verdict.
+#[inline(always)]
+#[must_use]
+pub fn is_simple(envelope: &Envelope) -> bool {
+    envelope.bits & !SIMPLE_BITS == 0 && envelope.payload_len() <= PAYLOAD_BYTES_MAX
+}
 
 /// The columns, in the order in which they are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

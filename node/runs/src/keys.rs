@@ -3,8 +3,10 @@
 use ringfleet_abi::hash::mix64;
 use ringfleet_abi::{ActorKey, KeySpace, ShardIndex};
 
+use crate::NO_SHARD;
+
 /// Keys to shards, without a division where keys have 32 bits.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sharding {
     keys: KeySpace,
     shards: u16,
@@ -56,6 +58,25 @@ impl Sharding {
         }
     }
 
+    /// Appends the shard of each key, or [`NO_SHARD`]. It decides once what [`Sharding::shard_of`] decides for each.
+    #[inline(always)]
+    pub(crate) fn shards_of(self, keys: impl ExactSizeIterator<Item = ActorKey>, into: &mut Vec<u16>) {
+        let index = |shard: Option<ShardIndex>| shard.map_or(NO_SHARD, |shard| shard.0);
+        match self.keys {
+            KeySpace::Hashed => into.extend(keys.map(|key| index(KeySpace::Hashed.shard_of(self.shards, key)))),
+            KeySpace::Dense { count } if self.reciprocal > 0 => {
+                let quotient = |key| ((u128::from(key) * u128::from(self.reciprocal)) >> 64) as u16;
+                into.extend(keys.map(|key| if key < count { quotient(key) } else { NO_SHARD }));
+            }
+            KeySpace::Dense { .. } => into.extend(keys.map(|key| index(self.shard_of(key)))),
+        }
+    }
+
+    /// The highest key of the set.
+    pub(crate) fn last_key(&self) -> ActorKey {
+        if let KeySpace::Dense { count } = self.keys { count.saturating_sub(1) } else { u64::MAX }
+    }
+
     /// The lowest key of a dense shard that has keys; 0 in a hashed set.
     #[inline]
     #[must_use]
@@ -89,6 +110,9 @@ pub enum ShardKeys {
 }
 
 impl ShardKeys {
+    /// Every key. For a run that mixes shards, whose keys the agent has read.
+    pub const ANY: Self = Self::Hashed { index: 0, shards: 1 };
+
     /// Of one of a set's shards.
     #[must_use]
     pub fn new(keys: KeySpace, shards: u16, shard: ShardIndex) -> Self {

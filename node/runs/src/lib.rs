@@ -5,7 +5,8 @@
 //!   caller or worker --sort--> Bundle of Runs --> Queue --pack--> frame --> Run with a Guard --> Queue --> worker or router expands
 //! ```
 //!
-//! Only the two ends touch single messages. Everything between them moves [`Run`]s, which are descriptors of a shared [`Buffer`].
+//! Only the two ends expand single messages. Everything between them moves [`Run`]s, which are descriptors of a shared [`Buffer`].
+//! A run that mixes the shards of a set is divided by its column of keys (`mixed`).
 #![warn(unreachable_pub)]
 
 mod buffer;
@@ -13,15 +14,17 @@ mod bundle;
 mod columns;
 pub mod image_buffers;
 mod keys;
+mod mixed;
 mod queue;
 mod record;
 mod run;
 mod sort;
 
 pub use buffer::{Buffer, Meter};
-pub use bundle::{Bundle, Destination};
-pub use columns::{BASE_BYTES, Base, Block, Column, Layout, Summary, pack};
+pub use bundle::{Bundle, Destination, MIXED_SHARDS_MIN};
+pub use columns::{BASE_BYTES, Base, Block, Column, Layout, Summary, is_simple, pack};
 pub use keys::{ShardKeys, Sharding};
+pub use mixed::{Groups, NO_SHARD};
 pub use queue::{Part, Queue};
 pub use record::{RECORD, is_record, may_be_records};
 pub use run::{Guard, Run};

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use ringfleet_abi::envelope::{FLAGS_SHIFT, LEN_MASK};
 use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
-use ringfleet_abi::{Envelope, Flags, SetId, ShardId};
+use ringfleet_abi::{Envelope, Flags, SetId, ShardId, WorkerIndex};
 
 use crate::columns::widen;
 use crate::{Base, Block, Buffer, Column, Layout, ShardKeys};
@@ -59,6 +59,7 @@ pub struct Run {
     pub base: Base,
     layout: Layout,
     guard: Option<Guard>,
+    worker: Option<WorkerIndex>,
     buffer: Buffer,
     /// Where the block's first column lies in the buffer, and how many rows the block has.
     at: u32,
@@ -82,6 +83,7 @@ impl Run {
             base: block.base,
             layout: block.layout,
             guard: None,
+            worker: None,
             buffer: buffer.clone(),
             at: narrow(buffer.bytes().len() - block.bytes.len()),
             rows: narrow(block.rows),
@@ -113,11 +115,24 @@ impl Run {
         self.guard.as_ref()
     }
 
-    /// An envelope that a device routes to the worker of this run.
+    /// The same run for this worker of its device, whichever shard its guard names.
     #[inline]
     #[must_use]
-    pub fn route(&self) -> Envelope {
-        self.guard.map_or_else(|| self.get(0), |guard| Envelope::gate_marker(guard.shard))
+    pub fn for_worker(self, worker: WorkerIndex) -> Self {
+        Self { worker: Some(worker), ..self }
+    }
+
+    /// The worker that takes it. `route` gives the worker of an envelope.
+    #[inline]
+    pub fn worker(&self, route: impl FnOnce(&Envelope) -> WorkerIndex) -> WorkerIndex {
+        let envelope = || self.guard.map_or_else(|| self.get(0), |guard| Envelope::gate_marker(guard.shard));
+        self.worker.unwrap_or_else(|| route(&envelope()))
+    }
+
+    /// What it lies in.
+    #[must_use]
+    pub fn buffer(&self) -> &Buffer {
+        &self.buffer
     }
 
     /// The widths of its columns.
@@ -241,6 +256,9 @@ impl Run {
             return block.envelopes(rows).all(|envelope| guard.admits(&envelope));
         }
         let keys = block.column(Column::Target, rows);
+        if guard.keys == ShardKeys::ANY {
+            return guard.admits_header(&self.base.envelope());
+        }
         let has = |offset: u64| guard.keys.contains(self.base.to_key.wrapping_add(offset));
         guard.admits_header(&self.base.envelope())
             && match self.layout.width(Column::Target) {
@@ -285,9 +303,14 @@ impl Run {
     /// The same run in a buffer of its own.
     #[must_use]
     pub fn copied(&self) -> Self {
-        let (mut bytes, len) = (Vec::with_capacity(self.len() * self.layout.row_bytes()), self.len() as u32);
+        let mut bytes = Vec::with_capacity(self.len() * self.layout.row_bytes());
         self.write_columns(0..self.len(), &mut bytes);
-        Self { buffer: Buffer::new(bytes), at: 0, rows: len, start: 0, end: len, ..*self }
+        self.with_columns(bytes, self.len())
+    }
+
+    /// A run like this one, of other rows.
+    pub(crate) fn with_columns(&self, bytes: Vec<u8>, rows: usize) -> Self {
+        Self { buffer: Buffer::new(bytes), at: 0, rows: rows as u32, start: 0, end: rows as u32, ..*self }
     }
 
     /// Packs envelopes into a buffer of their own.

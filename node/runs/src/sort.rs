@@ -8,14 +8,24 @@ use ringfleet_abi::{Envelope, ShardId, ShardIndex};
 use crate::columns::{FIELDS, mask};
 use crate::{Base, Block, Buffer, Bundle, Column, Destination, Layout, Run, Sharding};
 
+/// The row of each message.
+trait Places: Iterator<Item = usize> + Clone {}
+
+impl<I: Iterator<Item = usize> + Clone> Places for I {}
+
+#[inline(always)]
+fn listed(places: &[u32]) -> impl Places {
+    places.iter().map(|&place| place as usize)
+}
+
 /// Writes the low bytes of each value to its row of a column.
 #[inline(always)]
-fn scatter(column: &mut [u8], width: usize, places: &[u32], values: impl Iterator<Item = u64>) {
+fn scatter(column: &mut [u8], width: usize, places: impl Places, values: impl Iterator<Item = u64>) {
     #[inline(always)]
-    fn at_width<const N: usize>(column: &mut [u8], places: &[u32], values: impl Iterator<Item = u64>) {
+    fn at_width<const N: usize>(column: &mut [u8], places: impl Places, values: impl Iterator<Item = u64>) {
         let rows = column.as_chunks_mut::<N>().0;
-        for (&place, value) in places.iter().zip(values) {
-            rows[place as usize].copy_from_slice(&value.to_le_bytes()[..N]);
+        for (place, value) in places.zip(values) {
+            rows[place].copy_from_slice(&value.to_le_bytes()[..N]);
         }
     }
     match width {
@@ -28,11 +38,16 @@ fn scatter(column: &mut [u8], width: usize, places: &[u32], values: impl Iterato
 
 /// Writes the first `width` bytes of each payload to its row.
 #[inline(always)]
-fn scatter_payloads<'a>(column: &mut [u8], width: usize, places: &[u32], payloads: impl Iterator<Item = &'a [u8]>) {
+fn scatter_payloads<'a>(
+    column: &mut [u8],
+    width: usize,
+    places: impl Places,
+    payloads: impl Iterator<Item = &'a [u8]>,
+) {
     #[inline(always)]
-    fn at_width<'a>(column: &mut [u8], width: usize, places: &[u32], payloads: impl Iterator<Item = &'a [u8]>) {
-        for (&place, payload) in places.iter().zip(payloads) {
-            column[place as usize * width..][..width].copy_from_slice(&payload[..width]);
+    fn at_width<'a>(column: &mut [u8], width: usize, places: impl Places, payloads: impl Iterator<Item = &'a [u8]>) {
+        for (place, payload) in places.zip(payloads) {
+            column[place * width..][..width].copy_from_slice(&payload[..width]);
         }
     }
     // A constant width is copied without a call.
@@ -125,13 +140,13 @@ impl<'a, K: ExactSizeIterator<Item = u64> + Clone, P: Iterator<Item = &'a [u8]>>
         let layout = Layout::holding([sharding.span(), numbers, 0, 0, 0], header.payload_len());
         let mut bytes = columns_for(layout, rows);
         let width = |column| layout.width(column);
-        scatter(column_of(&mut bytes, layout, rows, Column::Target), width(Column::Target), &places, offsets);
+        scatter(column_of(&mut bytes, layout, rows, Column::Target), width(Column::Target), listed(&places), offsets);
         let numbers = u64::from(first_ask.unwrap_or(0))..;
-        scatter(column_of(&mut bytes, layout, rows, Column::Sender), width(Column::Sender), &places, numbers);
+        scatter(column_of(&mut bytes, layout, rows, Column::Sender), width(Column::Sender), listed(&places), numbers);
         scatter_payloads(
             column_of(&mut bytes, layout, rows, Column::Payload),
             width(Column::Payload),
-            &places,
+            listed(&places),
             payloads,
         );
 
@@ -140,6 +155,31 @@ impl<'a, K: ExactSizeIterator<Item = u64> + Clone, P: Iterator<Item = &'a [u8]>>
             (Destination::Shard(shard), sharding.first_key(shard.index), end)
         };
         bundle(bytes, Base::of(&header), layout, rows, (0..sharding.shards()).zip(ends).map(group))
+    }
+
+    /// Packs them in their order, as one run for the set. It must have their keys.
+    #[must_use]
+    pub fn mix(self) -> Bundle {
+        let Self { header, sharding, keys, payloads, first_ask } = self;
+        let (rows, numbers) = (keys.len(), first_ask.map_or(0, |_| u32::MAX.into()));
+        let layout = Layout::holding([sharding.last_key(), numbers, 0, 0, 0], header.payload_len());
+        let (mut bytes, width) = (columns_for(layout, rows), |column| layout.width(column));
+        scatter(column_of(&mut bytes, layout, rows, Column::Target), width(Column::Target), 0..rows, keys);
+        let numbers = u64::from(first_ask.unwrap_or(0))..;
+        scatter(column_of(&mut bytes, layout, rows, Column::Sender), width(Column::Sender), 0..rows, numbers);
+        scatter_payloads(
+            column_of(&mut bytes, layout, rows, Column::Payload),
+            width(Column::Payload),
+            0..rows,
+            payloads,
+        );
+        bundle(
+            bytes,
+            Base::of(&header),
+            layout,
+            rows,
+            [(Destination::Set(header.to().set), 0, rows as u32)].into_iter(),
+        )
     }
 }
 
@@ -189,17 +229,19 @@ impl Sorter {
         let layout = Layout::holding(differs, longest);
         let base =
             Base::from_fields(std::array::from_fn(|field| first[field] & !mask(layout.width(Column::ALL[field]))));
-        let (mut bytes, places) = (columns_for(layout, rows), &self.places[..]);
+        let (mut bytes, places) = (columns_for(layout, rows), listed(&self.places));
         for column in Column::ALL {
             let (into, width) = (column_of(&mut bytes, layout, rows, column), layout.width(column));
             let headers = envelopes.clone().map(Base::of);
             match column {
-                Column::Target => scatter(into, width, places, self.offsets.iter().copied()),
-                Column::Sender => scatter(into, width, places, headers.map(|header| header.from_key)),
-                Column::Stamp => scatter(into, width, places, headers.map(|header| header.hlc)),
-                Column::Sets => scatter(into, width, places, headers.map(|header| header.sets.into())),
-                Column::Kind => scatter(into, width, places, headers.map(|header| header.kind.into())),
-                Column::Payload => scatter_payloads(into, width, places, envelopes.clone().map(|it| &it.payload[..])),
+                Column::Target => scatter(into, width, places.clone(), self.offsets.iter().copied()),
+                Column::Sender => scatter(into, width, places.clone(), headers.map(|header| header.from_key)),
+                Column::Stamp => scatter(into, width, places.clone(), headers.map(|header| header.hlc)),
+                Column::Sets => scatter(into, width, places.clone(), headers.map(|header| header.sets.into())),
+                Column::Kind => scatter(into, width, places.clone(), headers.map(|header| header.kind.into())),
+                Column::Payload => {
+                    scatter_payloads(into, width, places.clone(), envelopes.clone().map(|it| &it.payload[..]))
+                }
             }
         }
         let groups = self.groups.iter().zip(&self.ends).map(|(&(destination, key), &end)| (destination, key, end));

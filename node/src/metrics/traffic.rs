@@ -51,6 +51,12 @@ fn render_runs(page: &Page, stats: &RunStats) -> Result<()> {
     bytes.with_label_values(none).set(gauge(stats.buffer_bytes));
     let help = "Times that waiting runs were copied, to free the buffers that they held";
     page.counter("ringfleet_agent_run_compactions_total", help, &[])?.with_label_values(none).inc_by(stats.compactions);
+    let (help, trunks) = ("Messages that came in trunks, which mix the shards of a set", stats.trunks);
+    page.counter("ringfleet_agent_trunk_messages_total", help, &[])?.with_label_values(none).inc_by(trunks.messages);
+    let help = "Channels that are attached to trunks";
+    page.gauge("ringfleet_agent_trunk_channels", help, &[])?.with_label_values(none).set(gauge(trunks.channels));
+    let help = "Times that a channel was detached from its trunk";
+    page.counter("ringfleet_agent_trunk_detached_total", help, &[])?.with_label_values(none).inc_by(trunks.detached);
     Ok(())
 }
 

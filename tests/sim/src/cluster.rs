@@ -514,6 +514,7 @@ impl Cluster {
         // Shards are small here, so most hosts get pieces of a few actors.
         options.migration_piece_bytes =
             [Some(200), None, Some(500)][(self.seed.wrapping_add(host.0.into()) % 3) as usize];
+        options.trunk_shards_min = Some(self.trunk_shards_min_of(host));
         options.checkpoints_drain = self.seed.wrapping_add(host.0.into()) % 4 == 3;
         if self.scenario.is_durable() {
             options.store = Some(StoreOptions { backend: self.store.backend(host), location: "simulated".to_owned() });
@@ -548,6 +549,12 @@ impl Cluster {
         let coordinators = self.coordinators().map(|host| addr_of(host).to_string()).collect();
         let mut config = ClientConfig::new(coordinators, self.world.authority.of(host));
         config.versions = self.versions_of(host);
-        Client::with_striping(env, config, self.striping_of(host)).map_err(|error| error.to_string())
+        let client = Client::with_striping(env, config, self.striping_of(host)).map_err(|error| error.to_string())?;
+        Ok(client.with_trunk_shards_min(self.trunk_shards_min_of(host)))
+    }
+
+    /// Sets have few shards here. Four hosts in five use trunks for them all the same.
+    fn trunk_shards_min_of(&self, host: HostId) -> u16 {
+        if self.seed.wrapping_add(host.0.into()) % 5 == 4 { u16::MAX } else { 2 }
     }
 }

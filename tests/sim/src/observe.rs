@@ -305,6 +305,9 @@ impl Observer {
             if snapshot.stripes > 0 && snapshot.striped_frames > 0 {
                 self.cluster.counts.op("looks at striped links");
             }
+            if snapshot.trunk_channels() > 0 {
+                self.cluster.counts.op("looks at trunks");
+            }
             let versions = snapshot.link_versions;
             if versions.keys().any(|(_, version)| *version < PROTOCOL_MAX) {
                 self.cluster.counts.op("looks at links of an old version");

@@ -121,3 +121,8 @@ fn bugs_of_durability_are_found() {
         is_found_as(name, "C5: ");
     }
 }
+
+#[test]
+fn bugs_of_trunks_are_found() {
+    are_found(&["trunk-detached-untold", "trunk-rows-uncounted", "trunk-acked-early", "trunk-rows-unsent"]);
+}

@@ -84,7 +84,11 @@ fn connections_that_die_and_devices_that_fail_break_nothing() {
     for (scenario, seconds) in [("links", 25), ("zombies", 15)] {
         let report = passes(&plan(scenario, 1, seconds));
         assert!(report.faults.values().sum::<u64>() >= 8, "{:?}", report.faults);
-        assert!(["looks at striped links", "batches of asks"].iter().all(|op| report.ops.contains_key(op)));
+        assert!(
+            ["looks at striped links", "looks at trunks", "batches of asks"]
+                .iter()
+                .all(|op| report.ops.contains_key(op))
+        );
     }
 }
 

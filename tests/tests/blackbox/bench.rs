@@ -37,9 +37,11 @@ fn checked_rows(arguments: &str) -> Vec<Value> {
     let rows = rows(&output);
     assert!(output.status.success() && rows.iter().all(|row| row["check"] == "ok"), "{rows:#?}");
     for row in rows.iter().filter(|row| !row["baseline"].is_null()) {
-        let baseline = rows.iter().find(|other| other["row"] == row["baseline"]).unwrap();
+        let offered = [&Value::Null, &row["offered_per_second"]];
+        let is_baseline = |it: &&Value| it["row"] == row["baseline"] && offered.contains(&&it["offered_per_second"]);
+        let baseline = rows.iter().find(is_baseline).unwrap();
         let figure = match row["row"].as_str().unwrap() {
-            "latency" => "p50_us",
+            "latency" | "quic-paced" => "p50_us",
             "long" => "bytes_per_second",
             _ => "per_second",
         };
@@ -51,8 +53,8 @@ fn checked_rows(arguments: &str) -> Vec<Value> {
 #[test]
 fn chosen_rows_are_checked_and_compared_with_their_baselines() {
     let rows = checked_rows("--duration 100ms --clients 2 --rate 200 --rows latency,batched-asks,link");
-    assert_eq!(names(&rows), "quic link tells batched-asks quic-latency latency");
-    assert_eq!([&rows[5]["offered_per_second"], &rows[5]["count"]], [200, 20]);
+    assert_eq!(names(&rows), "quic link tells batched-asks quic-latency quic-paced latency");
+    rows[5..].iter().for_each(|row| assert_eq!([&row["offered_per_second"], &row["count"]], [200, 20]));
 }
 
 #[test]
@@ -62,7 +64,7 @@ fn full_load_every_row_is_measured_by_default() {
     assert_eq!(
         names(&rows),
         "quic link tells columns asks batched-asks bank bank-zipf sums sums-zipf sums-combined short long \
-         pagerank-serial pagerank pagerank-combined quic-latency latency latency"
+         pagerank-serial pagerank pagerank-combined quic-latency quic-paced quic-paced latency latency"
     );
     let counts = |name: &str| rows.iter().filter(|row| row["row"] == name).map(|row| &row["count"]).collect::<Vec<_>>();
     assert_eq!(counts("latency"), [20, 100]);

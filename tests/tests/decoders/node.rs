@@ -15,7 +15,7 @@ use ringfleet_proto::control::{Durability, FailureView, Keys, NodeView};
 use ringfleet_proto::now::NS_PER_MS;
 use ringfleet_proto::wire::streams::{Response, unpack};
 use ringfleet_proto::wire::{
-    Answer, AnswersWriter, DeliverHeader, DeliverWriter, Frame, PROTOCOL_MAX, RunHeader, decode as decode_frame,
+    Answer, AnswersWriter, DeliverHeader, DeliverWriter, Frame, PROTOCOL_MAX, RunHeader, TRUNK, decode as decode_frame,
 };
 use ringfleet_proto::{
     Action, DeviceConfig, Lane, LinkId, NodeConfig, NodeProto, Now, OutboundConfig, PeerIdentity, Source,
@@ -154,8 +154,9 @@ impl Dice<'_> {
             // Copies make runs that are passed on by reference.
             let envelopes: Vec<Envelope> = (0..1 + self.byte() % 4).flat_map(|_| self.message(shard)).collect();
             let envelopes = envelopes.repeat(self.of(&[1, 1, 4]));
+            let (is_mixed, joins) = self.of(&[(false, false), (false, true), (true, false)]);
             let run = RunHeader {
-                shard,
+                shard: if is_mixed { ShardId::new(shard.set, TRUNK) } else { shard },
                 count: envelopes.len() as u32,
                 generation: self.small(),
                 attempt: self.small(),
@@ -163,6 +164,9 @@ impl Dice<'_> {
                 first_seq: self.number(),
             };
             writer.run(&run, (&envelopes, &[]));
+            if joins {
+                writer.join();
+            }
         }
         writer.finish();
         bytes
@@ -250,16 +254,22 @@ impl Rig {
     fn work(&mut self, dice: &mut Dice<'_>) {
         self.ingress.truncate(0);
         self.proto.poll_ingress(DEVICE, &mut self.ingress, 64);
-        let routes = self.ingress.runs().flat_map(|run| std::iter::repeat_n(run.route(), run.len()));
-        for envelope in self.ingress.plain().copied().chain(routes) {
-            // Only what a worker owns comes in; shards of even index are the first worker's.
+        // Only what a worker owns comes in; shards of even index are the first worker's.
+        let worker_of = |envelope: &Envelope| {
             let keys = Keys::Dense { count: KEYS };
             let key = envelope.as_gate_marker().map_or_else(
                 || ringfleet_abi::KeySpace::from(keys).shard_of(SHARDS, envelope.to_key),
                 |shard| Some(shard.index),
             );
-            let index = key.expect("the key of an envelope is checked before a device sees it");
-            self.pushed[usize::from(index.0 % 2)] += 1;
+            WorkerIndex(key.expect("the key of an envelope is checked before a device sees it").0 % 2)
+        };
+        for envelope in self.ingress.plain() {
+            self.pushed[usize::from(worker_of(envelope).0)] += 1;
+        }
+        for run in self.ingress.runs() {
+            let worker = run.worker(worker_of);
+            assert!(run.iter().all(|it| it.to_set == SetId::NONE.0 || worker_of(&it) == worker), "C2");
+            self.pushed[usize::from(worker.0)] += run.len() as u64;
         }
         for worker in 0..2 {
             let left = self.pushed[worker] - self.done[worker];

@@ -101,6 +101,12 @@ fn again(frame: &Frame<'_>) -> Vec<u8> {
             let mut writer = DeliverWriter::for_version(&mut bytes, version, &deliver.header);
             for run in deliver.runs() {
                 writer.run(&run.header, (&run.envelopes(0).collect::<Vec<_>>(), &[]));
+                if run.joins {
+                    writer.join();
+                }
+            }
+            if deliver.has_trunks() {
+                writer.declare_trunks();
             }
             writer.finish();
         }

@@ -162,6 +162,10 @@ impl Bench<'_> {
             let timed = quic::round_trips(env, duration).await;
             rows.push(Row::new(Kind::QuicLatency, None, None, timed.map(|(times, time)| Measured::timed(times, time))));
         }
+        for &rate in self.args.rate.iter().filter(|_| self.kinds.contains(&Kind::QuicPaced)) {
+            out::say("measuring quic-paced");
+            rows.push(Row::new(Kind::QuicPaced, None, Some(rate), open_loop::quic_latency(env, self.args, rate).await));
+        }
         if let Some(ranking) = &self.ranking {
             out::say("measuring pagerank-serial");
             rows.push(Row::new(Kind::PagerankSerial, None, None, ranking.serial(env)));

@@ -13,8 +13,9 @@ use tokio::sync::{Semaphore, mpsc};
 use super::clients::{Client, ECHO, check_echoes, create_echoes};
 use super::report::Measured;
 use super::run::{Run, ask_all};
-use super::{ATTEMPT, check, failed};
+use super::{ATTEMPT, ClusterArgs, check, failed};
 use crate::latency::Latencies;
+use crate::quic::{self, Echo};
 use crate::threads::on_own_runtime;
 
 /// The pacer spins this long before a due time, because a sleep ends late by about as much.
@@ -26,9 +27,7 @@ const SPIN_CORES_MIN: usize = 4;
 pub(super) async fn latency(run: &Run<'_>, rate: u32) -> CtlResult<Measured> {
     let session = create_echoes(run).await?;
     let (context, args) = (run.bed.local.context(Role::Client), run.args.clone());
-    let count = ((f64::from(rate) * args.duration.as_secs_f64()).round() as u64).max(1);
-    let plan = Plan { rate, count, window: args.window, timeout: args.timeout };
-    let actors = u64::from(args.actors);
+    let (plan, actors) = (Plan::new(&args, rate), u64::from(args.actors));
     let measured = on_own_runtime(run.env, args.client_threads.into(), async move |env| {
         let client = Arc::new(Client::connect(&env, &context, ECHO, args).await?);
         // Opens the connections before the first ask is due.
@@ -37,14 +36,18 @@ pub(super) async fn latency(run: &Run<'_>, rate: u32) -> CtlResult<Measured> {
             let client = client.clone();
             async move { client.ask(number, plan.timeout).await }
         };
-        let (latencies, lags, time) = plan.run(&env, ask).await?;
-        let mut measured = Measured::timed(latencies, time);
-        measured.send_lag_us = lags.quantile_us(0.5);
-        Ok(measured)
+        plan.measure(&env, ask).await
     })
     .await?;
-    check_echoes(run, &session, actors + count).await?;
+    check_echoes(run, &session, actors + plan.count).await?;
     Ok(measured)
+}
+
+/// The same generator on as many threads, with a bare QUIC stream in place of a session.
+pub(super) async fn quic_latency(env: &Env, args: &ClusterArgs, rate: u32) -> CtlResult<Measured> {
+    let plan = Plan::new(args, rate);
+    let measure = async move |env: Env, echo: Echo| plan.measure(&env, |number| echo.clone().round_trip(number)).await;
+    quic::with_echo(env, args.client_threads.into(), measure).await
 }
 
 #[derive(Clone, Copy)]
@@ -58,16 +61,31 @@ struct Plan {
 }
 
 impl Plan {
+    fn new(args: &ClusterArgs, rate: u32) -> Self {
+        let count = ((f64::from(rate) * args.duration.as_secs_f64()).round() as u64).max(1);
+        Self { rate, count, window: args.window, timeout: args.timeout }
+    }
+
+    async fn measure<F>(self, env: &Env, ask: impl Fn(u64) -> F) -> CtlResult<Measured>
+    where
+        F: Future<Output = CtlResult> + Send + 'static,
+    {
+        let ([latencies, lags, since_sent], time) = self.run(env, ask).await?;
+        let mut measured = Measured::timed(latencies, time);
+        (measured.send_lag_us, measured.sent_p50_us) = (lags.quantile_us(0.5), since_sent.quantile_us(0.5));
+        Ok(measured)
+    }
+
     fn due(&self, started: Instant, number: u64) -> Instant {
         started + Duration::from_secs_f64(number as f64 / f64::from(self.rate))
     }
 
-    /// Returns the times from due to answered, those from due to sent, and the length of the run.
-    async fn run<F>(self, env: &Env, ask: impl Fn(u64) -> F) -> CtlResult<(Latencies, Latencies, Duration)>
+    /// Returns the times from due to answered, from due to sent and from sent to answered, and the length of the run.
+    async fn run<F>(self, env: &Env, ask: impl Fn(u64) -> F) -> CtlResult<([Latencies; 3], Duration)>
     where
         F: Future<Output = CtlResult> + Send + 'static,
     {
-        let (mut latencies, mut lags) = (Latencies::new(), Latencies::new());
+        let [mut latencies, mut lags, mut since_sent] = std::array::from_fn(|_| Latencies::new());
         let window = self.window as usize;
         let ((release, mut released), (done, mut outcomes)) = (mpsc::channel(window), mpsc::channel(window));
         let (room, started, clock) = (Arc::new(Semaphore::new(window)), env.now(), env.clone());
@@ -96,12 +114,13 @@ impl Plan {
                 let (lag, latency) = outcome?;
                 lags.record(lag);
                 latencies.record(latency);
+                since_sent.record(latency - lag);
             }
             Ok(())
         };
         tokio::try_join!(sending, recording)?;
         check("asks answered", latencies.count(), self.count)?;
-        Ok((latencies, lags, env.now().max(self.due(started, self.count)) - started))
+        Ok(([latencies, lags, since_sent], env.now().max(self.due(started, self.count)) - started))
     }
 
     /// Releases each number at its due time, or as soon after it as there is room.
@@ -139,7 +158,8 @@ mod tests {
                     Ok(())
                 }
             };
-            Ok(plan.run(&env, ask).await?.0)
+            let ([latencies, ..], _) = plan.run(&env, ask).await?;
+            Ok(latencies)
         };
         Env::run_tokio(1, run).expect("a runtime")
     }

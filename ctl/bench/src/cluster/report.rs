@@ -28,6 +28,8 @@ pub(super) struct Measured {
     max_us: Option<f64>,
     /// The median delay from the due time of an ask until it was handed to the client. The percentiles include it.
     pub(super) send_lag_us: Option<f64>,
+    /// The median time from then to the reply.
+    pub(super) sent_p50_us: Option<f64>,
 }
 
 impl Measured {
@@ -85,7 +87,7 @@ impl Row {
     }
 
     fn is_latency(&self) -> bool {
-        matches!(self.row, Kind::Latency | Kind::QuicLatency)
+        matches!(self.row, Kind::Latency | Kind::QuicLatency | Kind::QuicPaced)
     }
 
     fn ratio_to(&self, other: &Self) -> Option<f64> {
@@ -111,7 +113,9 @@ impl Report {
     /// `against` has the rows that were repeated on other devices.
     pub(super) fn new(cores: usize, devices: String, clients: u16, mut rows: Vec<Row>, mut against: Vec<Row>) -> Self {
         let to_baseline = |row: &Row, first: &[Row], second: &[Row]| {
-            row.ratio_to(first.iter().chain(second).find(|other| Some(other.row) == row.baseline)?)
+            let is_as_fast =
+                |other: &&Row| other.offered_per_second.is_none_or(|it| Some(it) == row.offered_per_second);
+            row.ratio_to(first.iter().chain(second).filter(is_as_fast).find(|other| Some(other.row) == row.baseline)?)
         };
         let (plain_rows, plain_against) = (rows.clone(), against.clone());
         for row in &mut rows {
@@ -148,11 +152,11 @@ impl Report {
                 fraction(measured.wire_bytes_per_message, 1),
             ]
         });
-        let headings = ["OFFERED/S", "PER SECOND", "P50 US", "P99 US", "P99.9 US", "MAX US", "LAG US"];
+        let headings = ["OFFERED/S", "PER SECOND", "P50 US", "P99 US", "P99.9 US", "MAX US", "LAG US", "SENT P50 US"];
         let latencies = self.table(true, &headings, |row| {
-            let Measured { per_second, p50_us, p99_us, p999_us, max_us, send_lag_us, .. } = row.measured;
+            let Measured { per_second, p50_us, p99_us, p999_us, max_us, send_lag_us, sent_p50_us, .. } = row.measured;
             let offered = row.offered_per_second.map(f64::from);
-            [offered, per_second, p50_us, p99_us, p999_us, max_us, send_lag_us].map(whole).to_vec()
+            [offered, per_second, p50_us, p99_us, p999_us, max_us, send_lag_us, sent_p50_us].map(whole).to_vec()
         });
         let tables: Vec<String> = rates.into_iter().chain(latencies).collect();
         format!("cores: {}, clients: {}\n{}", self.cores, self.clients, tables.join("\n"))

@@ -41,8 +41,10 @@ pub(super) enum Kind {
     Pagerank,
     /// The same with a combiner.
     PagerankCombined,
-    /// Round trips on a bare QUIC stream.
+    /// Round trips on a bare QUIC stream, one after the other.
     QuicLatency,
+    /// Round trips on a bare QUIC stream, sent and timed as the asks of `latency` are.
+    QuicPaced,
     /// Asks at a fixed rate, timed from when each was due.
     Latency,
 }
@@ -58,7 +60,7 @@ pub(super) enum Place {
 impl Kind {
     pub(super) fn place(self) -> Place {
         match self {
-            Self::Quic | Self::QuicLatency | Self::PagerankSerial => Place::NoCluster,
+            Self::Quic | Self::QuicLatency | Self::QuicPaced | Self::PagerankSerial => Place::NoCluster,
             Self::Link => Place::TwoNodes,
             _ => Place::OneNode,
         }
@@ -72,7 +74,8 @@ impl Kind {
             Self::SumsZipf | Self::SumsCombined => Some(Self::Sums),
             Self::Long => Some(Self::Short),
             Self::Pagerank | Self::PagerankCombined => Some(Self::PagerankSerial),
-            Self::Latency => Some(Self::QuicLatency),
+            Self::Latency => Some(Self::QuicPaced),
+            Self::QuicPaced => Some(Self::QuicLatency),
             Self::Quic | Self::Bank | Self::Sums | Self::Short | Self::PagerankSerial | Self::QuicLatency => None,
         }
     }

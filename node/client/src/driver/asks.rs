@@ -205,8 +205,7 @@ impl Driver {
         taken
     }
 
-    /// Ends asks whose callers have stopped waiting, and takes back those that were provably not executed. No event of the protocol may
-    /// wait: `left` has to be current.
+    /// Ends asks whose callers have stopped waiting, and takes back those that were provably not executed.
     pub(super) fn take_back(&mut self, numbers: Vec<u32>) {
         let mut asks: Vec<_> =
             numbers.into_iter().filter_map(|number| Some((number, self.asks.get(number)?))).collect();
@@ -218,7 +217,7 @@ impl Driver {
         let mut ends = Vec::with_capacity(asks.len());
         let (mut messages, mut continuations) = (0, 0);
         for (number, Sent { shard, position, .. }) in asks {
-            let left = self.left.get(&shard.pack()).copied().unwrap_or_default();
+            let left = self.outbound.left(shard);
             let index = position.checked_sub(left).and_then(|index| usize::try_from(index).ok());
             let taken = index.and_then(|index| self.outbound.give_up(shard, index).ok());
             if let Some(following) = taken.map(|first| first.slots_after() as u64) {

@@ -1,13 +1,12 @@
 //! Stamps the messages of a session and sorts them into their channels (C3, C6).
 
-use ringfleet_abi::{Envelope, Flags, ShardId};
-use ringfleet_proto::map::IdMap;
+use ringfleet_abi::{Envelope, Flags, SetId, ShardId};
 use ringfleet_proto::outbound::EnqueueError;
-use ringfleet_runs::{Bundle, Column, Destination, Run};
+use ringfleet_runs::{Bundle, Column, Destination, Run, Sharding};
 
 use super::Driver;
 use super::asks::Sent;
-use crate::columns::{Columns, Queued};
+use crate::columns::{Columns, MEAN_RUN_MIN, Queued};
 use crate::session::SetRoute;
 use crate::trace::mark;
 
@@ -51,21 +50,52 @@ impl Driver {
     fn enqueue_bundle(&mut self, bundle: Bundle, stamp: u64) {
         self.buffers.watch(&bundle.buffer);
         for (destination, mut run) in bundle.runs {
-            let Destination::Shard(shard) = destination else { unreachable!("a client sends to shards only") };
             run.base.hlc = stamp;
             // A traced message leaves its run, so that the others need no columns for flags and timestamps.
             while let Some(row) = self.sampler.choose(&self.shared, run.len()) {
                 let mut traced = [run.get(row)];
                 mark(&mut traced, self.shared.trace_stamp());
                 if row > 0 {
-                    self.enqueue_run(shard, run.slice(0..row), stamp);
+                    self.enqueue_to(destination, run.slice(0..row), stamp);
                 }
                 self.enqueue_plain(&traced, stamp);
                 run.skip(row + 1);
             }
             if !run.is_empty() {
-                self.enqueue_run(shard, run, stamp);
+                self.enqueue_to(destination, run, stamp);
             }
+        }
+    }
+
+    #[inline]
+    fn enqueue_to(&mut self, destination: Destination, run: Run, stamp: u64) {
+        match destination {
+            Destination::Shard(shard) => self.enqueue_run(shard, run, stamp),
+            Destination::Set(set) => self.enqueue_mixed(set, run, stamp),
+            Destination::Session(_) | Destination::Topic(_) => unreachable!("a client sends to actors only"),
+        }
+    }
+
+    fn enqueue_mixed(&mut self, set: SetId, run: Run, stamp: u64) {
+        let rest = if run.base.envelope().flags().has(Flags::ASK) {
+            let (asks, sent) = (run.clone(), &mut self.sent);
+            let numbers = asks.column(Column::Sender, 0..asks.len()).as_chunks().0;
+            self.outbound.enqueue_mixed(set, run, |row, shard, position| {
+                sent.push((u32::from_le_bytes(numbers[row]), Sent { shard, position, is_extended: false }));
+            })
+        } else {
+            self.outbound.enqueue_mixed(set, run, |_, _, _| {})
+        };
+        let Some(rest) = rest else { return };
+        let sharding = self.routes.get(&set.0).map(|route| Sharding::new(route.keys, route.shards));
+        let Some(runs) = sharding.and_then(|sharding| rest.by_shard(sharding, MEAN_RUN_MIN)) else {
+            let mut envelopes = vec![Envelope::default(); rest.len()];
+            rest.expand(&mut envelopes);
+            return self.enqueue_plain(&envelopes, stamp);
+        };
+        for (index, run) in runs {
+            self.buffers.watch(run.buffer());
+            self.enqueue_run(ShardId::new(set, index), run, stamp);
         }
     }
 
@@ -73,7 +103,7 @@ impl Driver {
     fn enqueue_run(&mut self, shard: ShardId, run: Run, stamp: u64) {
         let (asks, position) = (self.sent.len(), self.outbound.waiting(shard) as u64);
         if run.base.envelope().flags().has(Flags::ASK) {
-            let position = position + self.left.get(&shard.pack()).copied().unwrap_or_default();
+            let position = position + self.outbound.left(shard);
             let numbers =
                 run.column(Column::Sender, 0..run.len()).as_chunks().0.iter().map(|it| u32::from_le_bytes(*it));
             self.sent.extend(numbers.zip((position..).map(|position| Sent { shard, position, is_extended: false })));
@@ -109,7 +139,7 @@ impl Driver {
             let Some(index) = route.keys.shard_of(route.shards, envelope.to_key) else { break };
             let shard = ShardId::new(set, index);
             let Some(at) = appender.append(shard, &stamped(envelope, stamp), || true) else { break };
-            note_ask(&mut self.sent, &self.left, shard, at, envelope);
+            note_ask(&mut self.sent, || appender.left(shard), shard, at, envelope);
             if at == 0 {
                 self.refilled.push(shard);
             }
@@ -138,7 +168,7 @@ impl Driver {
         let shard = ShardId::new(envelope.to().set, index.unwrap_or_default());
         match index.map(|_| self.outbound.enqueue(shard, envelope)) {
             Some(Ok(at)) => {
-                note_ask(&mut self.sent, &self.left, shard, at, envelope);
+                note_ask(&mut self.sent, || self.outbound.left(shard), shard, at, envelope);
                 // The owner of a channel that has messages is wanted already.
                 if at == 0 {
                     self.want_owner(shard);
@@ -164,11 +194,11 @@ fn stamped(envelope: &Envelope, stamp: u64) -> Envelope {
 
 /// Records where an ask lies whose first slot was appended at `at`.
 #[inline]
-fn note_ask(sent: &mut Vec<(u32, Sent)>, left: &IdMap<u32, u64>, shard: ShardId, at: usize, envelope: &Envelope) {
+fn note_ask(sent: &mut Vec<(u32, Sent)>, left: impl FnOnce() -> u64, shard: ShardId, at: usize, envelope: &Envelope) {
     if let Some((_, number @ 1..)) = envelope.from().as_client()
         && !envelope.is_continuation()
     {
-        let position = left.get(&shard.pack()).copied().unwrap_or_default() + at as u64;
+        let position = left() + at as u64;
         sent.push((number, Sent { shard, position, is_extended: envelope.check().is_err() }));
     }
 }

@@ -155,7 +155,7 @@ impl Driver {
         let is_stalled = std::mem::replace(&mut self.key_texts.acked_at_turn, acked) == acked && is_full;
         let mut recent = self.shared.recent();
         let mut renewals = recent.turn(now, is_stalled, |shard| {
-            let left = self.left.get(&shard.pack()).copied().unwrap_or_default();
+            let left = self.outbound.left(shard);
             left..left + self.outbound.waiting(shard) as u64
         });
         self.key_texts.turn_at = (!recent.is_empty()).then(|| now + TURN_EVERY);

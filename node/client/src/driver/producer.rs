@@ -49,7 +49,7 @@ impl Driver {
     }
 
     fn acknowledged(&self, shard: ShardId) -> u64 {
-        self.left.get(&shard.pack()).copied().unwrap_or_default()
+        self.outbound.left(shard)
     }
 
     fn serve_feed(

@@ -265,7 +265,8 @@ impl Client {
             return Err(ProducerError::Unsupported { reason });
         }
         let group = directory.group_of(id.0).ok_or_else(no_such_set)?;
-        let route = SetRoute { keys: view.keys.into(), shards: view.shards };
+        let route = SetRoute { keys: view.keys.into(), shards: view.shards, is_mixed: false };
+        session.shared.lock().sets.insert(id.0, route);
         session.shared.feed.get_or_init(|| {
             Mutex::new(Feed {
                 name: name.to_owned(),

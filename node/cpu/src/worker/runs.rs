@@ -6,7 +6,7 @@
 use std::sync::mpsc::{Receiver, Sender};
 
 use ringfleet_abi::{Consumer, Envelope, Flags, Producer, SetId, ShardId};
-use ringfleet_runs::{Bundle, Destination, Run, Sorter};
+use ringfleet_runs::{Bundle, Destination, MIXED_SHARDS_MIN, Run, Sorter, is_simple};
 
 use crate::memory::HeapRing;
 use crate::outbound::Lane;
@@ -102,7 +102,11 @@ impl Packer {
             let index = map.shard_of(envelope.to_key)?;
             Some((ShardId::new(SetId(envelope.to_set), index), map.first_key(index)))
         };
-        let destination = |envelope: &Envelope| Destination::of(envelope, || shard_of(envelope));
+        let is_mixed = |set| sets.get(set).is_some_and(|entry| entry.map.shards() >= MIXED_SHARDS_MIN);
+        let destination = |envelope: &Envelope| match is_mixed(envelope.to_set) {
+            true => is_simple(envelope).then_some((Destination::Set(SetId(envelope.to_set)), 0)),
+            false => Destination::of(envelope, || shard_of(envelope)),
+        };
         if let Some(bundle) = self.sorter.sort(slots, MEAN_RUN_MIN, destination) {
             // A port that is gone reads nothing.
             let _ = self.bundles.send((position, bundle));

@@ -58,7 +58,7 @@ impl RunPort {
     ) -> usize {
         match part {
             Part::Plain(slots) => slots.iter().take_while(|slot| self.slots.push(memory, route(slot), slot)).count(),
-            Part::Packed(run, rows) => self.push_run(memory, route(&run.route()), run, rows),
+            Part::Packed(run, rows) => self.push_run(memory, run.worker(route), run, rows),
         }
     }
 

@@ -142,7 +142,10 @@ fn egress_leaves_sorted_by_destination_and_in_each_actors_order() {
                 if let Some(messages) = Bundle::messages_of(slot) {
                     packed += messages;
                     for (destination, run) in bundles.remove(0).runs {
-                        run.iter().for_each(|message| keep(destination, message));
+                        for message in run.iter() {
+                            let shard = Destination::Shard(set.shard((message.to_key / actors) as u16));
+                            keep(if destination == Destination::Set(set.id) { shard } else { destination }, message);
+                        }
                     }
                 } else {
                     let shard = || Some((set.shard((slot.to_key / actors) as u16), 0));

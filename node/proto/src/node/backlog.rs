@@ -188,10 +188,11 @@ impl NodeProto {
             }
             None => false,
         };
-        let queue = self.residence.queue_mut(device, worker);
         if !is_late {
-            return queue.watch_from(now_ns, false);
+            return self.residence.queue_mut(device, worker).watch_from(now_ns, false);
         }
+        self.detach_worker(device, worker, false);
+        let queue = self.residence.queue_mut(device, worker);
         tracing::debug!(%device, %worker, depth = queue.depth(), "taking a worker's ingress back");
         match queue.begin_skip() {
             Some(until) => self.residence.submit(device, Control::SkipIngress { worker, until }, &mut self.effects),
@@ -273,6 +274,8 @@ impl NodeProto {
             }
         }
         if is_kept {
+            // Rows of a trunk name their worker, and the shard may have another by then.
+            unread.flatten();
             self.inbound.set_aside(filter, unread);
         }
     }

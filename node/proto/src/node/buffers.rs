@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use ringfleet_runs::{Block, Buffer, Bundle, Meter, Run};
 
-use super::NodeProto;
+use super::{NodeProto, TrunkStats};
 
 /// A smaller frame is copied, because it may be a slice of a much larger allocation.
 const SHARED_BYTES_MIN: usize = 16 << 10;
@@ -23,6 +23,8 @@ pub struct RunStats {
     pub buffer_bytes: u64,
     /// How often runs were copied out to free their buffers.
     pub compactions: u64,
+    /// Of the trunks that end here.
+    pub trunks: TrunkStats,
 }
 
 #[derive(Debug, Default)]
@@ -62,6 +64,10 @@ impl Buffers {
         if self.meter.is_held_elsewhere() { run.copied() } else { run }
     }
 
+    pub fn watch_run(&self, run: &Run) {
+        self.meter.watch(run.buffer());
+    }
+
     pub fn watch(&mut self, bundle: &Bundle) {
         self.meter.watch(&bundle.buffer);
         let (runs, messages) = self.stats.egress;
@@ -90,6 +96,7 @@ impl NodeProto {
     /// What has passed by reference since the last call.
     #[doc(hidden)]
     pub fn take_run_stats(&mut self) -> RunStats {
-        RunStats { buffer_bytes: self.buffers.meter.bytes() as u64, ..std::mem::take(&mut self.buffers.stats) }
+        let (buffer_bytes, trunks) = (self.buffers.meter.bytes() as u64, self.trunks.take_stats());
+        RunStats { buffer_bytes, trunks, ..std::mem::take(&mut self.buffers.stats) }
     }
 }

@@ -19,6 +19,7 @@
 //!   others must be queued ahead of it    Busy                               (backlog)
 //!   otherwise                            the filter decides
 //! ```
+//! A run that mixes shards goes to `trunks`.
 
 use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
 use ringfleet_abi::limits::LEASE_GRACE_MS;
@@ -37,11 +38,11 @@ use super::producers::Produced;
 use super::residence::{Placed, Resident, State};
 use super::worker::{QueuedRun, What, WorkerQueue};
 use crate::control::Role;
-use crate::inbound::{Admission, busy};
+use crate::inbound::{Admission, busy, trunk_ack};
 use crate::now::Now;
 use crate::peer::{LinkId, Source};
 use crate::wire::streams::{FAULT_NOT_ALLOWED, STREAMS_SINCE};
-use crate::wire::{Answer, Deliver, Run};
+use crate::wire::{Answer, Deliver, Run, TRUNK};
 
 impl NodeProto {
     /// Whether a frame must wait.
@@ -79,17 +80,32 @@ impl NodeProto {
                 if fenced || late { "refused" } else { "accepted" }
             );
         }
-        for run in deliver.runs() {
-            let count = run.header.count as usize;
+        self.now = now;
+        self.review_trunks();
+        let mut runs = deliver.runs();
+        while let (rest, Some(run)) = (runs, runs.next()) {
+            let (count, set) = (run.header.count as usize, run.header.shard.set);
+            if run.header.shard.index == TRUNK && deliver.has_trunks() {
+                let is_allowed = !fenced && !late && (!header.source.is_client() || self.may_send(link, set));
+                self.deliver_mixed(now, (source, &header), (&run, is_allowed), &mut frame);
+                continue;
+            }
+            if self.trunks.attached(source, run.header.shard).is_some() {
+                self.detach_left(source, rest);
+            }
+            let refusals = run.joins.then(|| self.inbound.refusals());
             let produced = marks.as_mut().map(|(name, rest)| Produced { name, marks: rest.split_off(..count) });
             if fenced {
                 self.lost(source, &run, LostReason::SenderFenced);
             } else if late {
                 answer_busy(&mut self.inbound, source, &run.header);
-            } else if header.source.is_client() && !self.may_send(link, run.header.shard.set) {
+            } else if header.source.is_client() && !self.may_send(link, set) {
                 self.lost(source, &run, LostReason::SetDeleted);
             } else if !self.with_durable(|durable, cx| durable.defer(source, &header, &run, cx)) {
                 self.deliver_run(now, source, header.source, (&run, produced), &mut frame);
+            }
+            if refusals.is_some_and(|before| before == self.inbound.refusals()) {
+                self.attach(now, source, &header, &run);
             }
         }
         drop(frame);
@@ -302,13 +318,19 @@ impl NodeProto {
 
     /// Answers Busy to a source for which there is no memory.
     fn unknown_busy(&mut self, link: LinkId, deliver: &Deliver<'_>) {
-        let (mut frame, version) = (self.effects.spare_frame(), self.links.version_of(link));
-        let mut writer = crate::wire::AnswersWriter::new(&mut frame, version, deliver.header.source);
-        for run in deliver.runs().take(crate::limits::FRAME_ANSWERS_MAX) {
-            writer.answer(&busy(&run.header, run.header.first_seq, false));
+        // A trunk's rows are dropped: each of its channels has been refused as it joined.
+        let answer = |Run { header, .. }: Run<'_>| {
+            let end = header.first_seq - 1 + u64::from(header.count);
+            let is_mixed = header.shard.index == TRUNK && deliver.has_trunks();
+            if is_mixed { trunk_ack(header.shard.set, end, end) } else { busy(&header, header.first_seq, false) }
+        };
+        for answers in deliver.runs().map(answer).collect::<Vec<_>>().chunks(crate::limits::FRAME_ANSWERS_MAX) {
+            let (mut frame, version) = (self.effects.spare_frame(), self.links.version_of(link));
+            let mut writer = crate::wire::AnswersWriter::new(&mut frame, version, deliver.header.source);
+            answers.iter().for_each(|answer| writer.answer(answer));
+            writer.finish();
+            self.effects.answer(link, frame);
         }
-        writer.finish();
-        self.effects.answer(link, frame);
     }
 
     /// Books out what workers are done with.
@@ -319,6 +341,13 @@ impl NodeProto {
                 continue;
             }
             let count = u64::from(run.count);
+            if let What::Rows { trunk, block } = run.what {
+                self.trunks.finished(trunk, block, run.count, self.now, &mut self.inbound);
+                self.residence.queue_mut(device, worker).take_rejected(&run, count);
+                self.count_done(device, worker, count);
+                self.ledger.pending_now -= count;
+                continue;
+            }
             let counted =
                 self.durable.acknowledge_done(&run, &self.residence, &mut self.inbound, &mut self.dictionaries);
             self.apply_positions(&run, counted);
@@ -327,11 +356,7 @@ impl NodeProto {
                 What::Dead(reason) => self.ledger.dead[reason as usize] += counted,
                 // The ledger has them already, from their first time.
                 What::Repeats => self.took_back(&run, counted),
-                _ => {
-                    self.ledger.ingress_done += counted;
-                    self.residence.account_mut(device).ingress_done += counted;
-                    self.residence.queue_mut(device, worker).messages_done += counted;
-                }
+                _ => self.count_done(device, worker, counted),
             }
             self.took_back(&run, count - counted);
             self.booked_out(&run);
@@ -339,10 +364,18 @@ impl NodeProto {
         self.residence.open_gates(device, worker);
     }
 
+    #[inline]
+    fn count_done(&mut self, device: DeviceIndex, worker: WorkerIndex, count: u64) {
+        self.ledger.ingress_done += count;
+        self.residence.account_mut(device).ingress_done += count;
+        self.residence.queue_mut(device, worker).messages_done += count;
+    }
+
     /// C7: a member's workers are gone, with it or because this incarnation ends, and will not be done with what was accepted for
     /// them. What clients sent is lost with it, and they are told so by whoever succeeds it; what nodes sent they still own and report
     /// themselves. Nothing of it is acknowledged (C4).
     pub(super) fn give_up_pending(&mut self, member: usize, reason: LostReason) -> u64 {
+        self.detach_shards(|resident| resident.member == member);
         let workers = self.residence.workers_of(member).iter_mut();
         let runs: Vec<QueuedRun> = workers.flat_map(WorkerQueue::give_up).collect();
         let mut lost = 0;
@@ -400,6 +433,12 @@ impl NodeProto {
     /// A device has refused the message of a client at a position of its ingress (C3, C9).
     pub(super) fn refused(&mut self, device: DeviceIndex, body: VerdictBody) {
         let Some(queue) = self.residence.queues_mut(device).get(usize::from(body.worker)) else { return };
+        // No client is attached to a shard whose gate is closed, so this happens once for many refusals.
+        let slot = queue.at(body.position).map(|(run, _)| run.resident);
+        if slot.is_some_and(|slot| self.residence.at(slot).is_none_or(|resident| resident.gate_until.is_none())) {
+            self.detach_worker(device, WorkerIndex(body.worker), true);
+        }
+        let queue = self.residence.queue(device, WorkerIndex(body.worker));
         let Some((run, seq)) = queue.at(body.position) else { return };
         let pushed = queue.pushed_total();
         let answer = |shard, generation, attempt, at| Answer::Busy { shard, generation, attempt, at, certain: true };

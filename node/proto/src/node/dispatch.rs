@@ -133,6 +133,7 @@ impl NodeProto {
         let advanced = self.with_durable(Durable::advance);
         let progress = advanced.has_new_phase || has_retyped || !unwanted.is_empty();
         if progress {
+            self.trunks.mark_stale();
             self.with_durable(Durable::freeze_channels);
             self.residence.remove_sets(&mut self.effects);
             self.settle_routes();

@@ -2,7 +2,7 @@
 
 use ringfleet_abi::answer::STAMP_RETURNED;
 use ringfleet_abi::{DeadReason, DeviceIndex, Envelope, Flags, LostReason, SetId, ShardId, Verdict, VerdictBody};
-use ringfleet_runs::{Bundle, Column, Destination, Run};
+use ringfleet_runs::{Bundle, Column, Destination, Run, Sharding};
 
 use super::NodeProto;
 use super::effects::Effects;
@@ -14,6 +14,8 @@ use crate::wire::streams::{BULK_SINCE, STREAMS_SINCE};
 
 /// Fewer replies share a frame with others.
 const REPLY_RUN_MIN: usize = 16;
+/// With fewer messages for each shard, those of a mixed run enter their channels one by one.
+const SHARD_RUN_MIN: usize = 6;
 
 /// The first version of the data protocol that carries a message of several slots.
 fn since(first: &Envelope) -> u16 {
@@ -27,18 +29,37 @@ impl NodeProto {
         let is_usual = self.residence.has_all_members() && self.residence.partial_mut(device).is_empty();
         let is_usual = is_usual && !self.residence.is_returning(device);
         for (destination, run) in bundle.runs {
-            let count = run.len() as u64;
-            match if is_usual { self.egress_run(device, destination, run) } else { Some(run) } {
-                Some(run) => self.egress_batch(device, &run.iter().collect::<Vec<_>>()),
-                None => {
-                    self.ledger.egress_in += count;
-                    self.residence.account_mut(device).egress_in += count;
-                }
-            }
+            self.egress_or_expand(device, is_usual.then_some(destination), run);
         }
     }
 
-    /// Gives the run back if it has to be expanded.
+    /// Without a destination the run is expanded.
+    fn egress_or_expand(&mut self, device: DeviceIndex, destination: Option<Destination>, run: Run) {
+        let count = run.len();
+        let rest = match destination {
+            Some(destination) => self.egress_run(device, destination, run),
+            None => Some(run),
+        };
+        let taken = (count - rest.as_ref().map_or(0, Run::len)) as u64;
+        self.ledger.egress_in += taken;
+        self.residence.account_mut(device).egress_in += taken;
+        let Some(rest) = rest else { return };
+        if let Some(Destination::Set(set)) = destination
+            && let Some(SetEntry { keys, shards, .. }) = self.residence.set(set)
+            && let Some(runs) = rest.by_shard(Sharding::new(keys, shards), SHARD_RUN_MIN)
+        {
+            for (index, run) in runs {
+                self.buffers.watch_run(&run);
+                self.egress_or_expand(device, Some(Destination::Shard(ShardId::new(set, index))), run);
+            }
+            return;
+        }
+        let mut envelopes = vec![Envelope::default(); rest.len()];
+        rest.expand(&mut envelopes);
+        self.egress_batch(device, &envelopes);
+    }
+
+    /// Gives back what has to be expanded.
     #[inline]
     fn egress_run(&mut self, device: DeviceIndex, destination: Destination, run: Run) -> Option<Run> {
         let count = run.len() as u64;
@@ -48,6 +69,8 @@ impl NodeProto {
                 let is_routed = self.residence.set(shard.set).is_some() && !self.residence.is_direct(device, shard);
                 return if is_routed { self.outbound.enqueue_run(shard, run).err() } else { Some(run) };
             }
+            // A channel in a trunk leads to another node, so its shard has no direct route.
+            (Destination::Set(set), _) => return self.outbound.enqueue_mixed(set, run, |_, _, _| {}),
             (Destination::Session(session), _) => {
                 let is_held = from.map_or_else(|| self.durable.has_journal(), |set| self.durable.is_journaled(set));
                 // C11: the border is checked by the sender's set, so a run of several sets is expanded unless all are of one tenant.

@@ -7,10 +7,11 @@ use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::operation::OPERATION_RESTART;
 use ringfleet_abi::{DeadReason, Envelope, Flags, KeySpace, SessionId, SetId, ShardId};
-use ringfleet_runs::{Base, Block, Column, Guard, ShardKeys};
+use ringfleet_runs::{Base, Block, Column, Guard, Layout, ShardKeys};
 
 use crate::control::{Role, Verb, allowed};
-use crate::wire::Run;
+use crate::peer::Source;
+use crate::wire::{Run, TRUNK};
 
 /// Flags that no message from outside may carry.
 const CONTROL_FLAGS: [Flags; 2] = [Flags::MARKER, Flags::CONTROL];
@@ -55,9 +56,7 @@ impl Gatekeeper {
             Some(_) => Flags::NONE,
         };
         if self.session.is_some() {
-            // C11: no offset may reach the session, which is the upper half of the sender's key, or the sender's set.
-            let highest = u128::from(base.from_key as u32) + (1 << (8 * width(Column::Sender))) - 1;
-            if highest > u32::MAX.into() || width(Column::Sets) > 0 {
+            if !can_be_signed(block.base, block.layout) {
                 return None;
             }
             block.base = Base::of(&self.signed(base));
@@ -92,9 +91,7 @@ impl Gatekeeper {
     /// C11: a client's envelope gets the name of its session, whatever it claims.
     #[inline]
     pub fn signed(&self, envelope: Envelope) -> Envelope {
-        let Some(session) = self.session else { return envelope };
-        let from_key = u64::from(session.0) << 32 | envelope.from_key & u64::from(u32::MAX);
-        Envelope { from_set: SetId::CLIENT.0, from_key, ..envelope }
+        self.session.map_or(envelope, |session| signed(envelope, session))
     }
 
     /// Signs and checks the envelope at `at` of the run. All slots of a message get the same decision.
@@ -145,6 +142,42 @@ impl Gatekeeper {
         }
         Ok(())
     }
+}
+
+/// Signs the rows of a trunk, and gives them the guard of their set. Their keys are checked where they are divided among workers.
+pub(super) fn sign_mixed(
+    mut run: ringfleet_runs::Run,
+    set: SetId,
+    source: Source,
+    may_ask: bool,
+) -> ringfleet_runs::Run {
+    let flags = match source {
+        Source::Node(_) => Flags::ASK.with(Flags::REPLY),
+        Source::Client(_) if may_ask => Flags::ASK,
+        Source::Client(_) => Flags::NONE,
+    };
+    if let Source::Client(session) = source {
+        if can_be_signed(run.base, run.layout()) {
+            run.base = Base::of(&signed(run.base.envelope(), session));
+        } else {
+            run = ringfleet_runs::Run::of(&run.iter().map(|envelope| signed(envelope, session)).collect::<Vec<_>>());
+        }
+    }
+    let (shard, is_client) = (ShardId::new(set, TRUNK), source.is_client());
+    run.guarded(Guard { shard, keys: ShardKeys::ANY, flags: flags.with(Flags::TRACE), is_client })
+}
+
+/// C11: no offset may reach the session, which is the upper half of the sender's key, or the sender's set.
+#[inline]
+fn can_be_signed(base: Base, layout: Layout) -> bool {
+    let highest = u128::from(base.from_key as u32) + (1 << (8 * layout.width(Column::Sender))) - 1;
+    highest <= u32::MAX.into() && layout.width(Column::Sets) == 0
+}
+
+#[inline]
+fn signed(envelope: Envelope, session: SessionId) -> Envelope {
+    let from_key = u64::from(session.0) << 32 | envelope.from_key & u64::from(u32::MAX);
+    Envelope { from_set: SetId::CLIENT.0, from_key, ..envelope }
 }
 
 /// The first envelope of a run whose timestamp is too far ahead (C6).

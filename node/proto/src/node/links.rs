@@ -241,6 +241,7 @@ impl NodeProto {
             PeerIdentity::Node { incarnation, .. } => {
                 if self.links.nodes.get(&incarnation.0) == Some(&link) {
                     self.links.nodes.remove(&incarnation.0);
+                    self.detach_sources(|source| source == Source::Node(incarnation));
                     self.inbound.set_link(Source::Node(incarnation), None);
                     self.outbound.peer_down(incarnation);
                     self.flow.mark_stale();
@@ -254,6 +255,7 @@ impl NodeProto {
                 self.scans.link_down(link);
                 if self.links.clients.get(&session.0) == Some(&link) {
                     self.links.clients.remove(&session.0);
+                    self.detach_sources(|source| source == Source::Client(session));
                     self.inbound.set_link(Source::Client(session), None);
                 }
             }

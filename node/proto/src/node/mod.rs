@@ -65,6 +65,7 @@ mod scans;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod trunks;
 mod worker;
 
 use bytes::Bytes;
@@ -104,6 +105,9 @@ pub use self::scans::ShardRows;
 #[doc(hidden)]
 pub use self::topics::TopicStats;
 use self::topics::Topics;
+#[doc(hidden)]
+pub use self::trunks::TrunkStats;
+use self::trunks::Trunks;
 use crate::action::Action;
 use crate::control::NodeView;
 use crate::control::view::Fence;
@@ -210,6 +214,7 @@ pub struct NodeProto {
     // The message path.
     links: Links,
     inbound: Inbound,
+    trunks: Trunks,
     acks: Acks,
     outbound: Outbound,
     replies: Replies,
@@ -250,6 +255,7 @@ impl NodeProto {
             residence: Residence::new(&config),
             links: Links::default(),
             inbound,
+            trunks: Trunks::default(),
             acks: Acks::default(),
             outbound,
             replies: Replies::default(),
@@ -290,6 +296,8 @@ impl NodeProto {
         self.see_borders(view);
         self.outbound.handle_view(now, view);
         self.topics.handle_view(now.mono_ns, view, self.config.incarnation.0);
+        self.detach_sources(|source| matches!(source, Source::Node(node) if view.fence(node) == Fence::Fenced));
+        self.trunks.mark_stale();
         self.inbound.forget_nodes(|incarnation| view.fence(incarnation) == Fence::Fenced);
         self.dictionaries.handle_view(view, self.config.incarnation.0);
         self.producers.handle_view(view, self.config.incarnation.0);
@@ -524,9 +532,7 @@ impl NodeProto {
                 if answers.source != self.outbound.source() {
                     return Err(ProtocolError::WrongSource);
                 }
-                for answer in answers.iter() {
-                    self.outbound.handle_answer(now, incarnation, &answer);
-                }
+                self.outbound.handle_answers(now, incarnation, answers.iter());
                 self.report_left();
                 Ok(())
             }
@@ -557,6 +563,7 @@ impl NodeProto {
             self.outbound.relieve(now);
             self.regulate();
         }
+        self.look_at_trunks(now);
         self.inbound.expire(now.mono_ns);
         self.parked.expire(now, |message| self.dead_letters.record(message, DeadReason::ClientGone, &mut self.ledger));
         self.report_left();
@@ -571,6 +578,7 @@ impl NodeProto {
         let always = [
             self.outbound.poll_timeout(),
             self.inbound.next_sweep(),
+            self.trunks.due_ns(),
             self.links.due_ns(),
             self.parked.due_ns(),
             self.residence.left_due_ns(self.now),
@@ -597,6 +605,7 @@ impl NodeProto {
     pub fn poll_action(&mut self, now: Now) -> Option<Action> {
         self.now = now;
         loop {
+            self.review_trunks();
             self.regulate();
             if let Some(action) = self.effects.pop() {
                 return Some(action);

@@ -13,7 +13,8 @@ impl NodeProto {
         self.residence.adopt(view, &mut self.effects);
         // Shards that leave first: their routes must lead away before anything new is routed.
         let resident: Vec<ShardId> = self.residence.residents().map(|resident| resident.shard).collect();
-        resident.into_iter().for_each(|shard| self.reconcile(shard));
+        let leaving: Vec<u32> = resident.into_iter().filter_map(|shard| self.take_step(shard)).collect();
+        leaving.into_iter().for_each(|slot| self.send_back(slot));
         // Before anything is assigned: a removed set may make room for one whose shards are to live here now.
         self.residence.remove_sets(&mut self.effects);
         self.residence.tell_sets(&mut self.effects);
@@ -28,15 +29,21 @@ impl NodeProto {
 
     /// Takes the next step of one shard towards what the view says.
     pub(super) fn reconcile(&mut self, shard: ShardId) {
-        let (is_migrating, is_recovering) = (self.migrations.controls(shard), self.durable.is_recovering(shard.set));
-        let must_wait = is_recovering || self.durable.awaits_type(shard.set);
-        if let Some(slot) = self.residence.reconcile(shard, is_migrating, must_wait, &mut self.effects) {
+        if let Some(slot) = self.take_step(shard) {
             self.send_back(slot);
         }
     }
 
+    /// Returns the shard's slot if its queued messages must be sent back.
+    fn take_step(&mut self, shard: ShardId) -> Option<u32> {
+        let (is_migrating, is_recovering) = (self.migrations.controls(shard), self.durable.is_recovering(shard.set));
+        let must_wait = is_recovering || self.durable.awaits_type(shard.set);
+        self.residence.reconcile(shard, is_migrating, must_wait, &mut self.effects)
+    }
+
     /// Gives everything that no worker has seen back to its senders.
     fn send_back(&mut self, slot: u32) {
+        self.review_trunks();
         let Some(resident) = self.residence.at(slot) else { return };
         let placed = self.residence.placed(resident.shard).unwrap_or_default();
         let queue = self.residence.queue_mut(resident.device, resident.worker);

@@ -7,6 +7,7 @@
 //! A worker finishes its ingress in order, so its single counter is a cumulative acknowledgement for all channels. A run is a stretch of
 //! one channel. A message that the agent dead-letters is queued as a run without positions, so it is not acknowledged before earlier ones.
 
+mod rows;
 mod skip;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -14,6 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 use ringfleet_abi::{DeadReason, Envelope};
 use ringfleet_runs::{Part, Queue, Run};
 
+pub(super) use self::rows::Owner;
 pub(super) use self::skip::Watch;
 use crate::inbound::FilterId;
 use crate::limits::{PENDING_PERIOD_NS, PENDING_STRETCH_MAX};
@@ -30,6 +32,8 @@ pub(super) enum What {
     Repeats,
     /// The marker that opens the gate of a shard; it has a position but no sequence.
     Marker,
+    /// Messages of a trunk, from its block with this number. They have positions, and no channel or shard of their own.
+    Rows { trunk: u32, block: u32 },
 }
 
 /// Consecutive sequences of one channel, or a marker.

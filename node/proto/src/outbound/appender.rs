@@ -1,6 +1,7 @@
 //! Appending many messages to their channels, with the bookkeeping done once per channel.
 
 use ringfleet_abi::{Envelope, ShardId};
+use ringfleet_runs::is_simple;
 
 use super::Outbound;
 
@@ -16,14 +17,24 @@ impl Outbound {
 }
 
 impl Appender<'_> {
+    /// [`Outbound::left`].
+    #[inline]
+    #[must_use]
+    pub fn left(&self, shard: ShardId) -> u64 {
+        self.0.left(shard)
+    }
+
     /// Appends a message and returns its position in the channel. `admits` is asked before the batch's first message to the shard.
     ///
-    /// Returns `None` and takes nothing if the shard is not admitted, has no channel yet, or was given up as undeliverable.
+    /// Returns `None` and takes nothing if the shard is not admitted, has no channel yet, was given up as undeliverable, or must leave a trunk.
     #[inline]
     pub fn append(&mut self, shard: ShardId, envelope: &Envelope, admits: impl FnOnce() -> bool) -> Option<usize> {
         let Outbound { routes, channels, unbooked, .. } = &mut *self.0;
         let slot = routes.of(shard)?.channel.checked_sub(1)?;
         let channel = &mut channels[slot as usize];
+        if let Some(joined) = channel.joined {
+            return is_simple(envelope).then(|| self.0.push_to_trunk(joined.trunk, shard, envelope));
+        }
         let position = channel.len();
         if !channel.is_unbooked {
             if channel.given_up || !admits() {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use ringfleet_abi::{DeadLetters, DeadReason, Incarnation, LostReason, SetId, ShardId};
 
 use super::Outbound;
-use super::channel::Channel;
 use crate::limits::{EGRESS_RESERVE, GIVEN_UP_CHANNEL_MAX, OUTBOUND_PEER_MAX, UNDELIVERABLE_AFTER_MS};
 use crate::now::{NS_PER_MS, Now};
 
@@ -25,7 +24,7 @@ impl Outbound {
             None => self.peers.find(Incarnation(route.incarnation)).filter(|_| route.resident),
         };
         let queued = peer.map_or(0, |peer| self.peers.of(peer).queued);
-        let waiting = channel.map_or(0, Channel::len);
+        let waiting = channel.map_or(0, |channel| self.trunks.waiting(channel));
         total.min(self.config.peer_max.saturating_sub(queued)).min(self.config.channel_max.saturating_sub(waiting))
     }
 
@@ -48,23 +47,27 @@ impl Outbound {
     /// The messages that are not sent yet, by sending set; windows bound the sent ones. The sum is exact. Its split is sampled, which
     /// keeps the accounting off the message path.
     pub(crate) fn unsent_by_set(&self) -> BTreeMap<SetId, u64> {
-        let mut left: usize = self.channels.iter().map(|channel| channel.len() - channel.unexecuted()).sum();
+        let channels = self.channels.iter().map(|channel| (&channel.unacked, channel.unexecuted()));
+        let queues = channels.chain(self.trunks.all.iter().map(|trunk| (&trunk.rows, trunk.kept_sent())));
+        let mut left: usize = queues.clone().map(|(queue, sent)| queue.len() - sent).sum();
         let stride = left.div_ceil(SAMPLES) | 1;
         let (mut sets, mut at) = (BTreeMap::new(), 0);
-        for channel in &self.channels {
-            at += channel.unexecuted();
-            while let Some(envelope) = channel.unacked.get(at) {
+        for (queue, sent) in queues {
+            at += sent;
+            while let Some(envelope) = queue.get(at) {
                 *sets.entry(SetId(envelope.from_set)).or_default() += stride.min(left) as u64;
                 left = left.saturating_sub(stride);
                 at += stride;
             }
-            at -= channel.len();
+            at -= queue.len();
         }
         sets
     }
 
     /// Drops up to a quarter of each channel's unsent messages: the newest that `set` sent. No peer knows their sequence numbers.
     pub(crate) fn shed(&mut self, set: SetId) -> Option<DeadLetters> {
+        let has_unsent = |trunk: u32| self.trunks.all[trunk as usize].has_unsent();
+        self.leave_all(&self.joined(|channel| channel.joined.is_some_and(|joined| has_unsent(joined.trunk))));
         let (mut sample, mut count) = (None, 0);
         for slot in 0..self.channels.len() as u32 {
             let channel = &mut self.channels[slot as usize];

@@ -26,9 +26,9 @@ use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::{Envelope, Epoch, ShardId};
 use ringfleet_runs::{Part, Queue};
 
-use crate::limits::{BACKOFF_MS_FIRST, BACKOFF_MS_MAX};
+use crate::limits::{BACKOFF_MS_FIRST, BACKOFF_MS_MAX, TRUNK_REST_MS_FIRST, TRUNK_REST_MS_MAX};
 use crate::now::NS_PER_MS;
-use crate::wire::{DeliverWriter, RunHeader};
+use crate::wire::{ATTEMPT_RETRY_NOW, Answer, DeliverWriter, RunHeader};
 
 /// Where a channel's messages go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +56,14 @@ pub(super) enum Gate {
         /// The residence that the receiver knows of.
         epoch: Epoch,
     },
+}
+
+/// A channel's part in a trunk. Its own queue and marks cover only what it had when it joined.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Joined {
+    pub trunk: u32,
+    /// The position behind its last slot then.
+    pub end: u64,
 }
 
 #[derive(Debug)]
@@ -91,6 +99,12 @@ pub(super) struct Channel {
     pub given_up: bool,
     /// Whether the current [`super::Appender`] has added to it.
     pub is_unbooked: bool,
+    pub joined: Option<Joined>,
+    /// Whether it has left a trunk with sent rows, which nothing may acknowledge to it.
+    pub must_resend: bool,
+    /// Until when it joins no trunk, and how long that rest is.
+    pub rests_until_ns: u64,
+    pub rest_ms: u64,
     /// Whether its slot is free.
     pub free: bool,
 }
@@ -117,6 +131,10 @@ impl Channel {
             waits_since_ns: 0,
             given_up: false,
             is_unbooked: false,
+            joined: None,
+            must_resend: false,
+            rests_until_ns: 0,
+            rest_ms: 0,
             free: false,
         }
     }
@@ -220,6 +238,45 @@ impl Channel {
         until_ns
     }
 
+    /// Whether an answer of its generation concerns more than the runs that it has sent itself, or ends its attempt.
+    pub fn must_leave_for(&self, answer: &Answer) -> bool {
+        match *answer {
+            _ if self.joined.is_none() => false,
+            Answer::Ack { accepted_through: accepted, .. } => {
+                accepted > self.maybe_through || (self.base - 1..self.accepted_through).contains(&accepted)
+            }
+            Answer::Busy { attempt: ATTEMPT_RETRY_NOW, at: 0, .. } => false,
+            Answer::Busy { attempt, .. } | Answer::Moved { attempt, .. } | Answer::ChannelLost { attempt, .. } => {
+                attempt == self.attempt
+            }
+        }
+    }
+
+    /// Begins a rest from trunks, which is longer if the last one has just ended.
+    pub fn rest(&mut self, now_ns: u64) {
+        let is_in_a_row = now_ns < self.rests_until_ns + TRUNK_REST_MS_MAX * NS_PER_MS;
+        let last_ms = if is_in_a_row { self.rest_ms } else { 0 };
+        self.rest_ms = Backoff::new(TRUNK_REST_MS_FIRST, TRUNK_REST_MS_MAX).after(last_ms);
+        self.rests_until_ns = now_ns + self.rest_ms * NS_PER_MS;
+    }
+
+    /// All that it keeps has been handled, and so many rows of its trunk behind that.
+    pub fn skip_handled(&mut self, rows: u64) {
+        let through = self.end() + rows;
+        self.unacked.truncate(0);
+        (self.base, self.backoff_ms) = (through + 1, 0);
+        (self.accepted_through, self.sent_through) = (through, through);
+        (self.maybe_through, self.carried_through) = (through, through);
+    }
+
+    /// Appends a row of the trunk that it has left. Sent rows come first.
+    pub fn take_row(&mut self, envelope: &Envelope, is_sent: bool) {
+        self.unacked.push(envelope);
+        if is_sent {
+            (self.sent_through, self.maybe_through, self.must_resend) = (self.end(), self.end(), true);
+        }
+    }
+
     /// Everything kept must be sent again: what was in transit may be lost with its link.
     pub fn rewind(&mut self) {
         self.sent_through = self.base - 1;
@@ -228,7 +285,9 @@ impl Channel {
     }
 
     fn next_attempt(&mut self) {
+        assert!(self.joined.is_none(), "C3: a channel stays in its attempt while it is in a trunk");
         self.attempt = self.attempt.wrapping_add(1);
+        self.must_resend = false;
         self.carried_through = self.maybe_through;
         self.check();
     }

@@ -6,7 +6,7 @@ use ringfleet_abi::{LostReason, SetId, ShardId};
 use ringfleet_runs::Queue;
 
 use super::Outbound;
-use super::channel::Gate;
+use super::channel::{Channel, Gate};
 use crate::durable::ChannelCut;
 
 impl Outbound {
@@ -22,6 +22,7 @@ impl Outbound {
         if sets == self.frozen {
             return;
         }
+        self.take_out(&self.joined(|channel| sets.contains(&channel.shard.set)));
         let before = std::mem::replace(&mut self.frozen, sets);
         for slot in 0..self.channels.len() as u32 {
             let channel = &mut self.channels[slot as usize];
@@ -36,6 +37,11 @@ impl Outbound {
 
     /// A copy of all messages to these sets that are not acknowledged as handled.
     pub(crate) fn unacknowledged(&self, sets: &[u16]) -> Vec<(ChannelCut, Queue)> {
+        let is_in_trunk = |channel: &Channel| sets.contains(&channel.shard.set.0);
+        assert!(
+            self.joined(is_in_trunk).is_empty(),
+            "C5: the channels of a cut are frozen, and so have left their trunks"
+        );
         let channels = self.channels.iter().filter(|channel| channel.len() > 0 && sets.contains(&channel.shard.set.0));
         channels
             .map(|channel| {
@@ -56,6 +62,7 @@ impl Outbound {
 
     /// Reports the unsent messages between these sets lost. The sent ones go when the receiver's new epoch breaks the channel.
     pub(crate) fn drop_between(&mut self, sets: &[u16]) {
+        self.leave_all(&self.joined(|channel| sets.contains(&channel.shard.set.0)));
         for slot in 0..self.channels.len() as u32 {
             let channel = &mut self.channels[slot as usize];
             if channel.len() == 0 || !sets.contains(&channel.shard.set.0) {

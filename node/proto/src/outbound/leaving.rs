@@ -43,9 +43,13 @@ impl Outbound {
     ) {
         // The last position of each sender in the current channel, and the senders that have one.
         let (mut last, mut seen) = (vec![None; senders], Vec::new());
+        let in_trunks = self.last_rows(&sender);
         for channel in self.channels.iter().filter(|channel| !channel.free) {
             for (envelope, seq) in channel.unacked.iter().zip(channel.base..) {
                 seen.extend(sender(&envelope).filter(|&sender| last[sender].replace(seq).is_none()));
+            }
+            for (&(_, sender), &seq) in in_trunks.range((channel.shard, 0)..(channel.shard, senders)) {
+                seen.extend(last[sender].replace(seq).is_none().then_some(sender));
             }
             for sender in seen.drain(..) {
                 let seq = last[sender].take().unwrap_or_default();
@@ -58,7 +62,7 @@ impl Outbound {
     #[must_use]
     pub(crate) fn last_of(&self, shard: ShardId) -> Option<Mark> {
         let channel = self.waiting_channel(shard)?;
-        Some(channel.mark(channel.end()))
+        Some(channel.mark(self.trunks.end(channel)))
     }
 
     /// Since when a channel has waited for something of it to be handled, in monotonic ns; `None` if it waits for nothing.
@@ -68,8 +72,7 @@ impl Outbound {
     }
 
     fn waiting_channel(&self, shard: ShardId) -> Option<&Channel> {
-        let slot = self.routes.of(shard)?.channel.checked_sub(1)?;
-        Some(&self.channels[slot as usize]).filter(|channel| channel.len() > 0)
+        self.channel(shard).filter(|channel| self.trunks.waiting(channel) > 0)
     }
 
     pub(super) fn slot_of(&self, mark: &Mark) -> Option<u32> {
@@ -88,7 +91,8 @@ impl Outbound {
         let Some(slot) = self.slot_of(mark) else { return false };
         let channel = &self.channels[slot as usize];
         // Shedding or a recall may have left the channel shorter than the mark.
-        channel.generation == mark.generation && channel.base <= channel.seq_of(mark).min(channel.end())
+        channel.generation == mark.generation
+            && self.trunks.base(channel) <= channel.seq_of(mark).min(self.trunks.end(channel))
     }
 
     /// Whether somebody runs the shard for which the marked message is.
@@ -101,6 +105,7 @@ impl Outbound {
     /// ends tells the receiver that something is missing.
     pub(crate) fn lose(&mut self, mark: &Mark, reason: LostReason, of_it: impl Fn(&Envelope) -> bool) {
         let Some(slot) = self.slot_of(mark) else { return };
+        self.leave(slot);
         let channel = &self.channels[slot as usize];
         let (before, through) = (channel.in_transit(), channel.maybe_through);
         self.break_channel(slot, reason, through);

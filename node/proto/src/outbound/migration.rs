@@ -18,6 +18,11 @@ impl Outbound {
         into: &mut VecDeque<Envelope>,
     ) -> Option<Mark> {
         let slot = self.slot_of(&mark)?;
+        // A trunk sends without delay, and a receiver that pushes back makes the channel leave.
+        if self.channels[slot as usize].joined.is_some() && !self.is_renumbered(&mark) {
+            return self.is_waiting(&mark).then_some(mark);
+        }
+        self.leave(slot);
         let channel = &mut self.channels[slot as usize];
         if channel.generation == mark.generation && channel.seq_of(&mark) <= channel.maybe_through {
             return (channel.base <= channel.seq_of(&mark)).then_some(mark);

@@ -12,6 +12,8 @@
 //! **Order, by go-back-N.** Within an attempt, a channel sends in order on one ordered stream. A rewind begins a new attempt at a lower
 //! sequence number. The receiver's filter drops duplicates and refuses gaps, so it accepts each number of a generation once, in order.
 //!
+//! **Trunks.** Under load, the channels to one set on one peer share a queue, so a message costs the same for any number of shards (`trunk`).
+//!
 //! **Residences.** A generation follows its shard through migrations, because the filters move too. A shard that restarts
 //! empty has no filters, so the sender breaks the channel itself when the view shows the restart. Messages that the old
 //! residence may have executed are reported lost, and the others go to the new one as a new generation.
@@ -23,6 +25,7 @@
 //! **Backpressure ends.** A shard without an owner would keep the backpressure on, so after
 //! [`crate::limits::UNDELIVERABLE_AFTER_MS`] its channel is given up. It then keeps only a few messages until the shard has an owner.
 
+mod answers;
 mod appender;
 mod bounds;
 mod channel;
@@ -33,6 +36,7 @@ mod peers;
 mod placement;
 #[cfg(test)]
 mod tests;
+mod trunk;
 mod types;
 
 pub use appender::Appender;
@@ -43,15 +47,16 @@ use std::collections::{BTreeSet, VecDeque};
 
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Envelope, Epoch, Incarnation, LostReason, SetId, ShardId};
-use ringfleet_runs::Run;
+use ringfleet_runs::{Run, is_simple};
 
 use self::channel::{Channel, Gate};
 use self::peers::Peers;
+use self::trunk::{TRUNK_SLOT, Trunks};
 use crate::limits::GENERATION_MAX;
 use crate::now::Now;
 use crate::peer::Source;
 use crate::table::ShardTable;
-use crate::wire::{ATTEMPT_RETRY_NOW, Answer, DeliverHeader, DeliverWriter};
+use crate::wire::{DeliverHeader, DeliverWriter};
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Route {
@@ -84,6 +89,7 @@ pub struct Outbound {
     /// The channels that an [`Appender`] has added to, with their lengths before.
     unbooked: Vec<(u32, usize)>,
     peers: Peers,
+    trunks: Trunks,
     /// The highest generation of any channel.
     generation: u32,
     total: usize,
@@ -123,6 +129,7 @@ impl Outbound {
             free: Vec::new(),
             unbooked: Vec::new(),
             peers: Peers::default(),
+            trunks: Trunks::default(),
             generation: 1,
             total: 0,
             egress_limit: config.total_max,
@@ -180,8 +187,7 @@ impl Outbound {
     /// Messages of a channel that wait to be sent or acknowledged.
     #[must_use]
     pub fn waiting(&self, shard: ShardId) -> usize {
-        let slot = self.routes.of(shard).and_then(|route| route.channel.checked_sub(1));
-        slot.map_or(0, |slot| self.channels[slot as usize].len())
+        self.channel(shard).map_or(0, |channel| self.trunks.waiting(channel))
     }
 
     /// Appends a slot; returns its position in the channel's queue. The slots of a message must follow each other with no other call
@@ -221,6 +227,9 @@ impl Outbound {
     pub fn enqueue_run(&mut self, shard: ShardId, run: Run) -> Result<usize, Run> {
         let slot = self.channel_of(shard).ok().filter(|&slot| !self.channels[slot as usize].given_up);
         let Some(slot) = slot else { return Err(run) };
+        if let Some(joined) = self.channels[slot as usize].joined {
+            return Ok(self.push_run_to_trunk(joined.trunk, shard, run));
+        }
         let queue = &mut self.channels[slot as usize].unacked;
         let index = queue.len();
         queue.push_run(run);
@@ -231,6 +240,7 @@ impl Outbound {
     /// Expands all runs, so that no channel keeps a shared buffer.
     pub fn release_buffers(&mut self) {
         self.channels.iter_mut().for_each(|channel| _ = channel.unacked.flatten());
+        self.trunks.all.iter_mut().for_each(|trunk| trunk.rows.detach());
     }
 
     /// Takes back the message that begins at a channel's `index`-th waiting slot, if it was provably not executed; later ones move up.
@@ -241,6 +251,11 @@ impl Outbound {
     pub fn give_up(&mut self, shard: ShardId, index: usize) -> Result<Envelope, GiveUpError> {
         let slot =
             self.routes.of(shard).and_then(|route| route.channel.checked_sub(1)).ok_or(GiveUpError::NotWaiting)?;
+        let joined = self.channels[slot as usize].joined;
+        if joined.is_some_and(|joined| !self.trunks.all[joined.trunk as usize].has_unsent()) {
+            return Err(if index < self.waiting(shard) { GiveUpError::MaybeExecuted } else { GiveUpError::NotWaiting });
+        }
+        self.leave(slot);
         let channel = &mut self.channels[slot as usize];
         let envelope = channel.unacked.get(index).filter(|it| !it.is_continuation()).ok_or(GiveUpError::NotWaiting)?;
         // Nothing behind `maybe_through` bears its number outside of this channel: it was never sent, or refused since.
@@ -251,70 +266,6 @@ impl Outbound {
         channel.unacked.flatten().drain(index..end);
         self.removed(slot, (end - index) as u64);
         Ok(envelope)
-    }
-
-    // ---- answers ----
-
-    /// An answer about one of our channels has come over the link to `peer`.
-    pub fn handle_answer(&mut self, now: Now, peer: Incarnation, answer: &Answer) {
-        self.now = now;
-        let Some(slot) = self.routes.of(answer.shard()).and_then(|route| route.channel.checked_sub(1)) else { return };
-        let channel = &mut self.channels[slot as usize];
-        // An answer of an earlier generation or residence says nothing about this one.
-        if channel.generation != answer.generation()
-            || channel.target.map(|target| target.peer) != self.peers.find(peer)
-        {
-            return;
-        }
-        let before = channel.in_transit();
-        match *answer {
-            Answer::Ack { accepted_through, handled_through, .. } => {
-                // A recovery undoes what was only accepted, and this answer may be from before one: such messages are sent again.
-                let journaled = self.routes.of(channel.shard).is_some_and(|route| route.journaled);
-                let most = if journaled { channel.sent_through.max(handled_through) } else { u64::MAX };
-                let continuations = self.continuations.map(|sum| sum + channel.continuations(handled_through));
-                match channel.acknowledge(accepted_through.min(most), handled_through) {
-                    Some(count) => {
-                        self.continuations = continuations;
-                        self.handled(slot, count);
-                    }
-                    None => self.stats.impossible_answers += 1,
-                }
-            }
-            Answer::Busy { attempt: ATTEMPT_RETRY_NOW, at: 0, .. } => {
-                if matches!(channel.gate, Gate::BackOff { .. }) {
-                    (channel.gate, channel.backoff_ms) = (Gate::Open, 0);
-                }
-            }
-            Answer::Busy { attempt, at, certain, .. } => {
-                if channel.refused(attempt, at, certain) {
-                    let until_ns = channel.back_off(now.mono_ns);
-                    let (shard, index) = (channel.shard, channel.unexecuted());
-                    self.pause(until_ns, slot);
-                    self.tell(|| OutboundEvent::Busy { shard, index });
-                }
-            }
-            Answer::Moved { attempt, at, certain, epoch, .. } => {
-                if channel.refused(attempt, at, certain) {
-                    let (shard, index) = (channel.shard, channel.unexecuted());
-                    let known = channel.target.map_or(Epoch::NONE, |target| target.epoch);
-                    channel.gate = Gate::Moved { view_index: self.view_index, epoch: epoch.max(known.next()) };
-                    self.tell(|| OutboundEvent::Moved { shard, index, epoch });
-                }
-            }
-            Answer::ChannelLost { attempt, after_seq, generation_floor, reason, .. } => {
-                if attempt == channel.attempt {
-                    let through = after_seq.max(channel.carried_through);
-                    self.generation = self.generation.max(generation_floor);
-                    self.break_channel(slot, reason, through);
-                    // A receiver that forgets us again and again must not make us spin.
-                    let until_ns = self.channels[slot as usize].back_off(now.mono_ns);
-                    self.pause(until_ns, slot);
-                }
-            }
-        }
-        self.transit_changed(slot, before);
-        self.list(slot);
     }
 
     // ---- what is to be done ----
@@ -333,6 +284,10 @@ impl Outbound {
             let mut sent = 0;
             while let room @ 1.. = window.saturating_sub(sent).min(writer.room()) {
                 let Some(slot) = self.peers.of_mut(peer).ready.pop_front() else { break };
+                if slot & TRUNK_SLOT != 0 {
+                    sent += self.send_trunk(slot ^ TRUNK_SLOT, &mut writer, room);
+                    continue;
+                }
                 let channel = &mut self.channels[slot as usize];
                 channel.listed = false;
                 let Some(target) = channel.target.filter(|target| target.peer == peer) else {
@@ -348,6 +303,11 @@ impl Outbound {
                     channel.listed = true;
                     self.peers.of_mut(peer).ready.push_front(slot);
                     break;
+                }
+                let has_company = sent > 0 || !self.peers.of(peer).ready.is_empty();
+                if has_company && self.may_join(&self.channels[slot as usize], peer, count) {
+                    writer.join();
+                    self.join(slot, peer);
                 }
                 sent += count;
                 self.transit_changed(slot, before);
@@ -386,6 +346,7 @@ impl Outbound {
     /// Gives everything up: the source is fenced or ends. Returns how many messages were reported lost.
     pub fn abandon(&mut self, reason: LostReason) -> u64 {
         let before = self.total;
+        self.take_out(&self.joined(|_| true));
         for slot in 0..self.channels.len() as u32 {
             let transit = self.channels[slot as usize].in_transit();
             let end = self.channels[slot as usize].end();
@@ -403,6 +364,11 @@ impl Outbound {
         if self.with_events {
             self.events.push_back(event());
         }
+    }
+
+    #[inline]
+    fn channel(&self, shard: ShardId) -> Option<&Channel> {
+        Some(&self.channels[self.routes.of(shard)?.channel.checked_sub(1)? as usize])
     }
 
     #[inline]
@@ -434,6 +400,11 @@ impl Outbound {
     }
 
     fn push(&mut self, slot: u32, envelope: &Envelope) -> usize {
+        let Channel { shard, joined, .. } = self.channels[slot as usize];
+        match joined {
+            Some(joined) if is_simple(envelope) => return self.push_to_trunk(joined.trunk, shard, envelope),
+            _ => self.leave(slot),
+        }
         let channel = &mut self.channels[slot as usize];
         let index = channel.len();
         channel.unacked.push(envelope);
@@ -464,6 +435,7 @@ impl Outbound {
             channel.waits_since_ns = self.now.mono_ns;
             channel.given_up = false;
             let shard = channel.shard;
+            self.trunks.tally_mut(shard).left += count;
             self.tell(|| OutboundEvent::Handled { shard, count });
         }
     }
@@ -526,6 +498,7 @@ impl Outbound {
         let channel = &mut self.channels[slot as usize];
         let (shard, generation, after_seq) = (channel.shard, channel.generation, channel.base - 1);
         let messages = channel.break_at(lost_through, self.generation);
+        self.trunks.tally_mut(shard).left += messages.len() as u64;
         self.removed(slot, messages.len() as u64);
         if self.routes.of(shard).is_some_and(|route| route.durable) {
             self.durable_losses.extend(messages.iter().map(|message| (message.from_set, shard.set)));

@@ -2,8 +2,10 @@
 
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Epoch, Incarnation, LostReason, NodeId, ShardId};
+use ringfleet_runs::Sharding;
 
 use super::channel::{Gate, Target};
+use super::peers::Peer;
 use super::{Outbound, Route};
 use crate::control::view::{Fence, ShardState};
 use crate::control::{Durability, NodeView};
@@ -22,6 +24,7 @@ impl Outbound {
             return;
         }
         self.view_index = view.index;
+        self.leave_for_view(view);
         self.adopt_routes(view);
         for member in &view.members {
             self.peers.add(member.incarnation());
@@ -30,6 +33,26 @@ impl Outbound {
             self.retarget(slot, view);
         }
         self.peers.forget(|peer| view.fence(peer) == Fence::Fenced);
+    }
+
+    /// Takes the channels out of their trunks whose shard is not where it was.
+    fn leave_for_view(&mut self, view: &NodeView) {
+        if self.trunks.all.is_empty() {
+            return;
+        }
+        let is_gone = |(_, peer): &(u32, &Peer)| peer.up && view.fence(peer.incarnation) == Fence::Fenced;
+        let gone: Vec<u32> = (0..).zip(self.peers.iter()).filter(is_gone).map(|(slot, _)| slot).collect();
+        gone.into_iter().for_each(|peer| self.end_trunks(peer));
+        let mut stays = vec![false; self.channels.len()];
+        for shard in view.shards.iter().filter(|shard| shard.state == ShardState::Resident) {
+            let route = self.routes.of(shard.shard_id()).filter(|route| route.epoch == shard.epoch());
+            if let Some(slot) = route.and_then(|route| route.channel.checked_sub(1)) {
+                stays[slot as usize] = true;
+            }
+        }
+        let mut slots = self.joined(|_| true);
+        slots.retain(|&slot| !stays[slot as usize]);
+        self.take_out(&slots);
     }
 
     /// A link of this protocol version to this start of a node is up: everything un-handled is sent again.
@@ -54,6 +77,7 @@ impl Outbound {
         if !std::mem::take(&mut self.peers.of_mut(peer).up) {
             return;
         }
+        self.end_trunks(peer);
         for channel in &mut self.channels {
             if channel.target.is_some_and(|target| target.peer == peer) {
                 channel.rewind();
@@ -84,6 +108,7 @@ impl Outbound {
             let journaled = self.source.is_client() && set.durability == Durability::Journal;
             let durable = !self.source.is_client() && set.durability != Durability::Volatile;
             self.routes.add_set(set.set_id(), set.shards, Route { journaled, durable, ..Route::default() });
+            self.trunks.add_set(set.set_id(), Sharding::new(set.keys.into(), set.shards));
         }
         let live: IdMap<u64, ()> = view.members.iter().map(|member| (member.incarnation, ())).collect();
         for shard in &view.shards {
@@ -181,6 +206,6 @@ impl Outbound {
         {
             channel.gate = Gate::Open;
         }
-        self.list(slot);
+        self.resume(slot);
     }
 }

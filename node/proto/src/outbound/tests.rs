@@ -6,7 +6,7 @@ use crate::control::{Durability, FailureView, Keys, NodeView};
 use crate::limits::UNDELIVERABLE_AFTER_MS;
 use crate::limits::{EGRESS_RESERVE, GIVEN_UP_CHANNEL_MAX};
 use crate::now::NS_PER_MS;
-use crate::wire::{Frame, RunHeader, decode};
+use crate::wire::{Answer, Frame, RunHeader, decode};
 
 const A: Incarnation = Incarnation(1);
 const B: Incarnation = Incarnation(2);

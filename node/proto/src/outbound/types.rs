@@ -39,6 +39,11 @@ pub enum OutboundEvent {
         /// How many, from the front.
         count: u64,
     },
+    /// The same for messages of any channels in a trunk. [`super::Outbound::left`] says how far each has come.
+    HandledInTrunk {
+        /// How many.
+        count: u64,
+    },
     /// Nothing of the channel from the `index`-th waiting message on was executed; it is sent again after a pause, unless
     /// [`super::Outbound::give_up`] takes it out.
     Busy {

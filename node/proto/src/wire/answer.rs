@@ -127,7 +127,7 @@ impl<'a> Answers<'a> {
     }
 
     /// The answers, in order.
-    pub fn iter(&self) -> impl Iterator<Item = Answer> + use<'a> {
+    pub fn iter(&self) -> impl Iterator<Item = Answer> + Clone + use<'a> {
         let (mut body, is_short) = (self.body, self.is_short);
         std::iter::from_fn(move || {
             // Decoding the frame has read each of them once.

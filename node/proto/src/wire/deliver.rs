@@ -6,21 +6,29 @@
 //!   bits 0-13 count | 14 simple: only ordinary one-slot messages | 15 it may have asks | 16-31 layout
 //! ```
 //! The receiver relies on both flags without reading the messages, and its device rejects those that contradict them.
+//!
+//! From [`TRUNKS_SINCE`] on, the top bit of the first sequence number says that the run's channel joins its trunk. A run of a trunk names
+//! the shard [`TRUNK`] of its set, and is numbered in the trunk. Its generation, attempt and epoch mean nothing.
 
 use std::ops::Range;
 
 use bytemuck::cast_slice;
 use ringfleet_abi::limits::{BULK_SLOTS_MAX, ENVELOPE_BYTES, MESSAGE_SLOTS_MAX};
-use ringfleet_abi::{Envelope, Epoch, ShardId};
-use ringfleet_runs::{Block, Layout, Part, Queue};
+use ringfleet_abi::{Envelope, Epoch, ShardId, ShardIndex};
+use ringfleet_runs::{Block, Layout, NO_SHARD, Part, Queue};
 
 use super::columns::{Envelopes, PACKED_SINCE};
 use super::{
-    KIND_DELIVER, KIND_PACKED_DELIVER, PROTOCOL_MIN, WireError, begin, source_of, source_words, u16_at, u32_at, u64_at,
+    KIND_DELIVER, KIND_PACKED_DELIVER, KIND_TRUNK_DELIVER, PROTOCOL_MIN, WireError, begin, source_of, source_words,
+    u16_at, u32_at, u64_at,
 };
 use crate::limits::{FRAME_BYTES_MAX, FRAME_ENVELOPES_MAX, PACKED_FRAME_ENVELOPES_MAX};
 use crate::peer::Source;
 
+/// The first version with trunks.
+pub const TRUNKS_SINCE: u16 = 7;
+/// The shard that the runs and acknowledgements of a set's trunk name.
+pub const TRUNK: ShardIndex = ShardIndex(NO_SHARD);
 /// Bytes of a frame before its first run.
 pub const DELIVER_HEADER_BYTES: usize = 32;
 /// Bytes of a run before its envelopes.
@@ -29,6 +37,7 @@ pub const RUN_HEADER_BYTES: usize = 32;
 const PACKED_ENVELOPES_MAX: usize = PACKED_FRAME_ENVELOPES_MAX + MESSAGE_SLOTS_MAX;
 const SIMPLE: u16 = 1 << 14;
 const MAY_ASK: u16 = 1 << 15;
+const JOINS: u64 = 1 << 63;
 const _: () = assert!(PACKED_ENVELOPES_MAX < SIMPLE as usize);
 const _: () = assert!(
     BULK_SLOTS_MAX <= PACKED_ENVELOPES_MAX && BULK_SLOTS_MAX + 2 <= FRAME_BYTES_MAX / ENVELOPE_BYTES,
@@ -76,6 +85,8 @@ pub struct Deliver<'a> {
 pub struct Run<'a> {
     /// Where it belongs.
     pub header: RunHeader,
+    /// Whether the channel's further messages come in its trunk.
+    pub joins: bool,
     envelopes: Envelopes<'a>,
     /// [`SIMPLE`] and [`MAY_ASK`].
     declared: u16,
@@ -86,6 +97,12 @@ impl<'a> Run<'a> {
     #[inline]
     pub fn envelopes(&self, skip: usize) -> impl ExactSizeIterator<Item = Envelope> + use<'a> {
         self.envelopes.iter(skip)
+    }
+
+    /// Its columns, unless its frame is plain.
+    #[inline]
+    pub(crate) fn block(&self) -> Option<Block<'a>> {
+        self.envelopes.block()
     }
 
     /// Its columns, if its sender declares that it has only ordinary one-slot messages.
@@ -110,7 +127,13 @@ impl<'a> Deliver<'a> {
     /// Whether its envelopes came as columns.
     #[must_use]
     pub fn is_packed(&self) -> bool {
-        self.runs.is_packed
+        self.runs.kind != KIND_DELIVER
+    }
+
+    /// Whether it may have runs that join or belong to a trunk.
+    #[must_use]
+    pub fn has_trunks(&self) -> bool {
+        self.runs.kind == KIND_TRUNK_DELIVER
     }
 }
 
@@ -118,7 +141,7 @@ impl<'a> Deliver<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Runs<'a> {
     left: u32,
-    is_packed: bool,
+    kind: u16,
     body: &'a [u8],
 }
 
@@ -131,31 +154,32 @@ impl<'a> Iterator for Runs<'a> {
         }
         self.left -= 1;
         // `decode` walked over all runs before it gave the frame out.
-        let (run, rest) = split_run(self.body, self.is_packed).ok()?;
+        let (run, rest) = split_run(self.body, self.kind).ok()?;
         self.body = rest;
         Some(run)
     }
 }
 
-fn split_run(body: &[u8], is_packed: bool) -> Result<(Run<'_>, &[u8]), WireError> {
+fn split_run(body: &[u8], kind: u16) -> Result<(Run<'_>, &[u8]), WireError> {
     let length = WireError::Length { kind: "deliver", bytes: body.len() };
     if body.len() < RUN_HEADER_BYTES {
         return Err(length);
     }
     let bad = |field| WireError::Field { kind: "deliver", field };
-    let (count, declared, layout) = if is_packed {
+    let (count, declared, layout) = if kind != KIND_DELIVER {
         let (word, layout) = (u16_at(body, 4), Layout::from_bits(u16_at(body, 6)).ok_or(bad("layout"))?);
         ((word & (SIMPLE - 1)).into(), word & (SIMPLE | MAY_ASK), Some(layout))
     } else {
         (u32_at(body, 4), 0, None)
     };
+    let joins = if kind == KIND_TRUNK_DELIVER { u64_at(body, 24) & JOINS } else { 0 };
     let header = RunHeader {
         shard: ShardId::unpack(u32_at(body, 0)),
         count,
         generation: u32_at(body, 8),
         attempt: u32_at(body, 12),
         epoch: Epoch(u64_at(body, 16)),
-        first_seq: u64_at(body, 24),
+        first_seq: u64_at(body, 24) ^ joins,
     };
     let split = Envelopes::split(&body[RUN_HEADER_BYTES..], count as usize, layout);
     let (envelopes, rest) = split.filter(|_| count > 0).ok_or(length)?;
@@ -166,7 +190,7 @@ fn split_run(body: &[u8], is_packed: bool) -> Result<(Run<'_>, &[u8]), WireError
     if header.first_seq == 0 || header.first_seq > u64::MAX >> 1 {
         return Err(bad("first_seq"));
     }
-    Ok((Run { header, envelopes, declared }, rest))
+    Ok((Run { header, joins: joins > 0, envelopes, declared }, rest))
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Deliver<'_>, WireError> {
@@ -179,17 +203,17 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Deliver<'_>, WireError> {
     let runs = u32_at(bytes, 4);
     let header = DeliverHeader { source, lease_end_ms: u64_at(bytes, 16), placement_index: u64_at(bytes, 24) };
     let body = &bytes[DELIVER_HEADER_BYTES..];
-    let is_packed = u16_at(bytes, 0) == KIND_PACKED_DELIVER;
+    let kind = u16_at(bytes, 0);
     let (mut rest, mut envelopes) = (body, 0);
     for _ in 0..runs {
         let run;
-        (run, rest) = split_run(rest, is_packed)?;
+        (run, rest) = split_run(rest, kind)?;
         envelopes += run.header.count as usize;
     }
-    if is_packed && envelopes > PACKED_ENVELOPES_MAX {
+    if kind != KIND_DELIVER && envelopes > PACKED_ENVELOPES_MAX {
         return Err(WireError::Field { kind: "deliver", field: "count" });
     }
-    if rest.is_empty() { Ok(Deliver { header, runs: Runs { left: runs, is_packed, body } }) } else { Err(length) }
+    if rest.is_empty() { Ok(Deliver { header, runs: Runs { left: runs, kind, body } }) } else { Err(length) }
 }
 
 /// Writes one frame.
@@ -200,6 +224,8 @@ pub struct DeliverWriter<'b> {
     runs: u32,
     envelopes: usize,
     is_packed: bool,
+    /// Where the last run begins.
+    last: usize,
 }
 
 impl<'b> DeliverWriter<'b> {
@@ -216,7 +242,7 @@ impl<'b> DeliverWriter<'b> {
         for word in [id, header.lease_end_ms, header.placement_index] {
             buffer.extend_from_slice(&word.to_le_bytes());
         }
-        Self { buffer, start, runs: 0, envelopes: 0, is_packed }
+        Self { buffer, start, runs: 0, envelopes: 0, is_packed, last: start }
     }
 
     /// Appends a run whose envelopes lie in two pieces.
@@ -251,7 +277,11 @@ impl<'b> DeliverWriter<'b> {
 
     /// Appends a run of these slots of a queue, or of the first messages among them. Returns its count, which replaces the header's.
     pub fn run_from(&mut self, header: &RunHeader, queue: &Queue, slots: Range<usize>) -> usize {
+        if header.shard.index == TRUNK && self.is_packed {
+            self.declare_trunks();
+        }
         let start = self.buffer.len();
+        self.last = start;
         self.buffer.extend_from_slice(cast_slice(&[header.shard.pack(), 0, header.generation, header.attempt]));
         self.buffer.extend_from_slice(cast_slice(&[header.epoch.0, header.first_seq]));
         let (count, word) = if self.is_packed {
@@ -273,6 +303,18 @@ impl<'b> DeliverWriter<'b> {
         self.buffer[start + 4..start + 8].copy_from_slice(&word.to_le_bytes());
         (self.runs, self.envelopes) = (self.runs + 1, self.envelopes + count);
         count
+    }
+
+    /// The channel of the last run joins its trunk. The connection must have [`TRUNKS_SINCE`].
+    pub fn join(&mut self) {
+        assert!(self.is_packed && self.runs > 0, "only a packed run joins a trunk");
+        self.declare_trunks();
+        self.buffer[self.last + RUN_HEADER_BYTES - 1] |= JOINS.to_le_bytes()[7];
+    }
+
+    /// Only a frame that needs it has the kind with trunks, so a receiver reads the others as before.
+    pub fn declare_trunks(&mut self) {
+        self.buffer[self.start..][..2].copy_from_slice(&KIND_TRUNK_DELIVER.to_le_bytes());
     }
 
     /// Ends the frame.

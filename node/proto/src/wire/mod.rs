@@ -12,6 +12,7 @@
 //! | `Goodbye` | answers | 8 |
 //! | `ShortAnswers`, since version 2 | answers | 16 + acknowledgements x 24 + other answers x 40 |
 //! | `Deliver`, packed, since version 5 | data | 32 + runs x 64 + the columns of each run |
+//! | `Deliver`, with trunks, since version 7 | data | the same |
 //! | `Replies`, packed, since version 5 | answers | 56 + the columns |
 //!
 //! Every frame begins with `kind: u16, detail: u16, count: u32`. A `Deliver` frame carries runs: consecutive sequences of one
@@ -47,7 +48,8 @@ pub use answer::{
 };
 pub use columns::PACKED_SINCE;
 pub use deliver::{
-    DELIVER_HEADER_BYTES, Deliver, DeliverHeader, DeliverWriter, RUN_HEADER_BYTES, Run, RunHeader, Runs,
+    DELIVER_HEADER_BYTES, Deliver, DeliverHeader, DeliverWriter, RUN_HEADER_BYTES, Run, RunHeader, Runs, TRUNK,
+    TRUNKS_SINCE,
 };
 pub use hello::{HELLO_BYTES, Hello, MAGIC, encode_goodbye, encode_hello};
 pub use pressure::{Pressure, PressureFrame};
@@ -66,6 +68,7 @@ const KIND_GOODBYE: u16 = 5;
 const KIND_SHORT_ANSWERS: u16 = 6;
 const KIND_PACKED_DELIVER: u16 = 7;
 const KIND_PACKED_REPLIES: u16 = 8;
+const KIND_TRUNK_DELIVER: u16 = 9;
 
 /// A `Busy` for this attempt refuses nothing and ends the sender's backoff. Attempts start at 1, so older senders ignore it as stale.
 pub(crate) const ATTEMPT_RETRY_NOW: u32 = 0;
@@ -164,6 +167,7 @@ pub fn decode_at(version: u16, bytes: &[u8]) -> Result<Frame<'_>, WireError> {
         KIND_SHORT_ANSWERS => versions::SHORT_ANSWERS_SINCE,
         pressure::KIND_PRESSURE => pressure::PRESSURE_SINCE,
         KIND_PACKED_DELIVER | KIND_PACKED_REPLIES => PACKED_SINCE,
+        KIND_TRUNK_DELIVER => TRUNKS_SINCE,
         _ => 0,
     };
     if version < since {
@@ -182,7 +186,7 @@ pub fn decode(bytes: &[u8]) -> Result<Frame<'_>, WireError> {
     }
     match u16_at(bytes, 0) {
         KIND_HELLO => hello::decode(bytes).map(Frame::Hello),
-        KIND_DELIVER | KIND_PACKED_DELIVER => deliver::decode(bytes).map(Frame::Deliver),
+        KIND_DELIVER | KIND_PACKED_DELIVER | KIND_TRUNK_DELIVER => deliver::decode(bytes).map(Frame::Deliver),
         KIND_ANSWERS => answer::decode(bytes).map(Frame::Answers),
         pressure::KIND_PRESSURE => pressure::decode(bytes).map(Frame::Pressure),
         KIND_REPLIES | KIND_PACKED_REPLIES => replies::decode(bytes).map(Frame::Replies),

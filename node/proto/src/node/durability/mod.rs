@@ -429,6 +429,17 @@ impl Durable {
         must_wait || is_behind
     }
 
+    /// Whether a set takes messages in a trunk now, from a sender with this view. A journal needs each channel's own runs.
+    #[inline]
+    pub fn takes_trunk(&self, set: SetId, is_client: bool, placement_index: u64) -> bool {
+        let SetRole { group: Some(at), is_journaled } = self.role(set) else { return true };
+        let group = &self.groups[at];
+        match is_client {
+            true => !is_journaled && group.admits_clients(set, false),
+            false => !group.is_frozen() && group.recovery.is_none() && placement_index >= group.view.cut,
+        }
+    }
+
     /// Ends the backoff of senders that need not wait any more. Returns whether there were any.
     fn invite_refused(&mut self, group: &mut Group, cx: &mut Context<'_>) -> bool {
         if !std::mem::take(&mut group.may_invite) || group.is_frozen() {

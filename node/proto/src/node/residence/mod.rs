@@ -93,7 +93,7 @@ pub(super) struct Resident {
     /// The epoch that its device knows it by; see `Residence::next_device_epoch`.
     pub device_epoch: Epoch,
     pub state: State,
-    /// Messages accepted for it, and gate markers, that its worker is not done with.
+    /// Messages accepted for it and gate markers that its worker is not done with, and channels that are attached to trunks.
     pub outstanding: u64,
     /// Messages of clients are refused until the worker's ingress is done to this position and a marker has been pushed.
     pub gate_until: Option<u64>,
@@ -230,6 +230,8 @@ pub(super) struct Residence {
     residents_free: Vec<u32>,
     /// Shards whose gate for clients is closed.
     gated: Vec<u32>,
+    /// Whether a shard has stopped taking messages since [`Residence::take_stopped`].
+    has_stopped: bool,
     /// The last epoch given to a device, for each shard that a migration has assigned here.
     device_epochs: IdMap<ShardId, Epoch>,
 
@@ -261,6 +263,7 @@ impl Residence {
             residents: Vec::new(),
             residents_free: Vec::new(),
             gated: Vec::new(),
+            has_stopped: false,
             device_epochs: IdMap::default(),
             devices: config.devices.iter().map(DevicePort::new).collect(),
             members: Member::all_of(&config.devices),
@@ -286,7 +289,13 @@ impl Residence {
 
     #[inline]
     pub fn at(&self, slot: u32) -> Option<Resident> {
-        self.residents[slot as usize]
+        *self.residents.get(slot as usize)?
+    }
+
+    /// Whether a shard has paused or begun to leave since the last call.
+    #[inline]
+    pub fn take_stopped(&mut self) -> bool {
+        std::mem::take(&mut self.has_stopped)
     }
 
     /// The resident shards in any state, by slot.

@@ -132,6 +132,7 @@ impl Residence {
             State::Opening { .. } => self.devices[usize::from(resident.device.0)].opening -= 1,
             _ => {}
         }
+        self.has_stopped = true;
         self.end_holds(resident.device, effects);
         let device = &mut self.devices[usize::from(resident.device.0)];
         device.detours.remove(slot);
@@ -286,6 +287,7 @@ impl Residence {
     /// Takes a running shard out of service and routes it through the agent. Returns the route version whose flush empties its rings.
     pub fn pause(&mut self, slot: u32, resident: Resident, effects: &mut Effects) -> u64 {
         self.residents[slot as usize] = Some(Resident { state: State::Paused, routed: false, ..resident });
+        self.has_stopped = true;
         let version = self.request_flush(resident.device, effects);
         let port = &mut self.devices[usize::from(resident.device.0)];
         port.detours.remove(slot);

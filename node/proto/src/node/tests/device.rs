@@ -231,9 +231,13 @@ impl Device {
         Some(ShardId::new(to.set, keys.shard_of(*shards, to.key)?))
     }
 
-    /// Hands egress to the agent. Stretches that can be sorted go as bundles, as a worker's do.
+    /// Hands egress to the agent. Stretches that can be sorted go as bundles, as a worker's do: by shard or mixed.
     pub fn hand_over(&self, proto: &mut crate::NodeProto, now: crate::Now, index: DeviceIndex, egress: &[Envelope]) {
-        let destination = |envelope: &Envelope| Destination::of(envelope, || Some((self.shard_of(envelope.to())?, 0)));
+        let destination =
+            |envelope: &Envelope| match Destination::of(envelope, || Some((self.shard_of(envelope.to())?, 0)))? {
+                (Destination::Shard(shard), _) if egress.len() % 2 == 1 => Some((Destination::Set(shard.set), 0)),
+                other => Some(other),
+            };
         for stretch in egress.chunk_by(|one, next| destination(one).is_some() == destination(next).is_some()) {
             match Sorter::default().sort(stretch.iter(), 2, destination) {
                 Some(bundle) => proto.handle_bundle(now, index, bundle),

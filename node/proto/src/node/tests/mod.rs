@@ -13,4 +13,5 @@ mod migration;
 mod net;
 mod scenarios;
 mod topics;
+mod trunks;
 mod units;

@@ -156,6 +156,8 @@ pub struct Net {
     pub cuts: u64,
     /// Whether clients send long messages, and links speak a version that has them.
     pub long: bool,
+    /// Whether channels join trunks, although sets have few shards.
+    trunks: bool,
     pub reader: Option<Reader>,
     lapse_until: Vec<u64>,
     devices: u16,
@@ -315,14 +317,23 @@ impl Net {
             groups: Groups::default(),
             cuts: 0,
             long: false,
+            trunks: false,
             reader: None,
             lapse_until: vec![0; shape.nodes],
             devices: shape.devices,
             devices_lost: 0,
             buried: [0; 3],
         };
+        net.set_trunks(seed % 2 == 1);
         net.spread_view();
         net
+    }
+
+    pub fn set_trunks(&mut self, trunks: bool) {
+        let shards_min = if trunks { 2 } else { u16::MAX };
+        self.trunks = trunks;
+        self.nodes.iter_mut().for_each(|node| node.proto.set_trunk_shards_min(shards_min));
+        self.clients.iter_mut().for_each(|client| client.outbound.set_trunk_shards_min(shards_min));
     }
 
     pub fn now(&self) -> Now {
@@ -652,7 +663,11 @@ impl Net {
 
     /// Connections speak all versions in turn.
     fn version(&self, wire: usize) -> u16 {
-        if self.long { PROTOCOL_MAX } else { PROTOCOL_MIN + (wire as u16) % (PROTOCOL_MAX - PROTOCOL_MIN + 1) }
+        if self.long || self.trunks {
+            PROTOCOL_MAX
+        } else {
+            PROTOCOL_MIN + (wire as u16) % (PROTOCOL_MAX - PROTOCOL_MIN + 1)
+        }
     }
 
     fn connect(&mut self, from: End, node: usize) {
@@ -757,7 +772,7 @@ impl Net {
                     match decode_at(version, &frame).expect("a frame") {
                         Frame::Answers(answers) => {
                             assert_eq!(answers.source, client.outbound.source());
-                            answers.iter().for_each(|answer| client.outbound.handle_answer(now, peer, &answer));
+                            client.outbound.handle_answers(now, peer, answers.iter());
                         }
                         Frame::Replies(replies) => {
                             for reply in replies.envelopes() {
@@ -884,7 +899,9 @@ impl Net {
             let give_up = self.rng.percent(self.faults.give_up_percent);
             let client = &mut self.clients[at];
             match event {
-                OutboundEvent::Handled { count, .. } => client.handled += count,
+                OutboundEvent::Handled { count, .. } | OutboundEvent::HandledInTrunk { count } => {
+                    client.handled += count
+                }
                 OutboundEvent::Busy { shard, index } => {
                     client.busy += 1;
                     if give_up && let Ok(first) = client.outbound.give_up(shard, index) {

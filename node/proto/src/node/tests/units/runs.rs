@@ -4,6 +4,7 @@ use ringfleet_abi::{Verdict, VerdictBody};
 use ringfleet_runs::Queue;
 
 use super::*;
+use crate::wire::{TRUNK, TRUNKS_SINCE, decode_at};
 
 fn packed(header: &DeliverHeader, envelopes: &[Envelope]) -> Vec<u8> {
     let mut frame = Vec::new();
@@ -115,4 +116,44 @@ fn a_worker_may_queue_as_much_as_it_has_just_finished() {
         rig.proto.ledger().pending_now
     };
     assert_eq!([0, 40, 70].map(accepted), [40, 40, 8]);
+}
+
+/// A run of one message that joins its trunk, and then these rows.
+fn joining(epoch: u64, rows: &[Envelope]) -> Vec<u8> {
+    let mut frame = Vec::new();
+    let mut writer = DeliverWriter::for_version(&mut frame, PROTOCOL_MAX, &CLIENT);
+    let run = RunHeader { shard: shard(), count: 1, generation: 1, attempt: 1, epoch: Epoch(epoch), first_seq: 1 };
+    writer.run(&run, (&tells(77)[..1], &[]));
+    writer.join();
+    writer.run(&RunHeader { shard: ShardId::new(SetId(1), TRUNK), count: rows.len() as u32, ..run }, (rows, &[]));
+    writer.finish();
+    frame
+}
+
+#[test]
+fn rows_of_a_trunk_are_signed_and_reach_only_attached_shards() {
+    let other = (0..).find(|&key| shard_of(ActorId::new(SetId(1), key)) != shard()).expect("there are several");
+    let changes: [&dyn Fn(&mut Envelope); 3] = [&|_| {}, &|it| it.from_key = 78 << 32, &|it| it.from_set = 1];
+    for change in changes {
+        let mut rows = tells(77)[1..].to_vec();
+        change(&mut rows[3]);
+        rows.insert(2, Envelope { to_key: other, ..rows[0] });
+        assert_eq!(through_trunk(&joining(1, &rows)), tells(SESSION.0));
+        assert_eq!(through_trunk(&joining(2, &rows)), [], "C2: the run that joins is for another residence");
+    }
+    let stray = Envelope { to_set: 2, ..tells(77)[1] };
+    assert_eq!(through_trunk(&joining(1, &[stray]))[1].to_set, SetId::NONE.0, "C11: only the trunk's set is checked");
+}
+
+fn through_trunk(frame: &[u8]) -> Vec<Envelope> {
+    let mut rig = Rig::new();
+    rig.proto.handle_frame(at_ms(1), LINK, Lane::Data, frame).expect("well formed");
+    rig.ingress()
+}
+
+#[test]
+fn an_older_version_has_no_trunks() {
+    let frame = joining(1, &tells(77));
+    assert!(decode_at(TRUNKS_SINCE, &frame).is_ok());
+    assert!(decode_at(TRUNKS_SINCE - 1, &frame).is_err_and(|error| error.is_of_versions()));
 }

@@ -1,0 +1,73 @@
+//! Turning the rows of a trunk that wait for a worker into runs of their own channels (C3).
+
+use std::collections::VecDeque;
+
+use ringfleet_runs::{Part, Sharding};
+
+use super::{QueuedRun, What, WorkerQueue};
+use crate::inbound::FilterId;
+
+/// The channel of a row, and its sequence number there.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::node) struct Owner {
+    pub resident: u32,
+    pub source: u32,
+    pub client: bool,
+    pub filter: FilterId,
+    pub seq: u64,
+}
+
+impl WorkerQueue {
+    /// Whether such a run is not finished.
+    pub fn has(&self, what: What) -> bool {
+        self.runs.iter().any(|run| run.what == what)
+    }
+
+    /// The shard of each row of a trunk's run.
+    fn shards_of(&self, run: &QueuedRun, sharding: Sharding, into: &mut Vec<u16>) {
+        let (first, given) = ((run.start - self.done_total) as usize, self.given.len());
+        let end = first + run.count as usize;
+        let pending = self.pending.parts(first.saturating_sub(given)..end.saturating_sub(given));
+        for part in self.given.parts(first.min(given)..end.min(given)).chain(pending) {
+            let Part::Packed(run, rows) = part else { unreachable!("C3: the rows of a trunk stay packed") };
+            run.slice(rows).shards(sharding, into);
+        }
+    }
+
+    /// Offers the unfinished rows of a trunk, the newest first, each with its block and its shard. `claim` returns the channel that takes it.
+    pub fn claim_rows(&mut self, trunk: u32, sharding: Sharding, mut claim: impl FnMut(u32, u16) -> Option<Owner>) {
+        let (mut runs, mut shards) = (VecDeque::with_capacity(self.runs.len()), Vec::new());
+        while let Some(mut run) = self.runs.pop_back() {
+            if let What::Rows { trunk: of, block } = run.what
+                && of == trunk
+            {
+                assert!(!self.is_skipping(), "C3: a worker skips only what its channels account for");
+                shards.clear();
+                self.shards_of(&run, sharding, &mut shards);
+                for (row, &shard) in shards.iter().enumerate().rev() {
+                    let Some(Owner { resident, source, client, filter, seq }) = claim(block, shard) else { continue };
+                    let (row, what) = (row as u64, What::Messages);
+                    if row + 1 < run.positions() {
+                        runs.push_front(run.tail(row + 1));
+                    }
+                    let start = run.start + row;
+                    runs.push_front(QueuedRun {
+                        what,
+                        resident,
+                        source,
+                        client,
+                        filter,
+                        first_seq: seq,
+                        count: 1,
+                        start,
+                    });
+                    run = run.head(row);
+                }
+            }
+            if run.count > 0 {
+                runs.push_front(run);
+            }
+        }
+        self.runs = runs;
+    }
+}

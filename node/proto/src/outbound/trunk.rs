@@ -1,0 +1,354 @@
+//! The sending end of trunks: one queue for the messages to all shards of a set that a peer has (C3, C9).
+//!
+//! A channel *joins* with a run that empties it. Its further messages are rows of the trunk, which is numbered, kept and acknowledged as a
+//! whole. A row has no sequence number of its channel: both ends count. Whatever needs a channel's own state makes it `leave` first.
+//! `specs/Trunk.tla` is the model, and `node::trunks` the other end.
+//!
+//! ```text
+//!   rows:   handled | accepted | sent | not sent |
+//!                   |<--------- kept ----------->|
+//! ```
+
+mod leave;
+
+use std::collections::VecDeque;
+use std::iter::repeat_n;
+
+use ringfleet_abi::{Envelope, Epoch, Incarnation, SetId, ShardId, ShardIndex};
+use ringfleet_runs::{Groups, MIXED_SHARDS_MIN, Queue, Run, Sharding};
+
+use super::channel::{Channel, Joined};
+use super::{Outbound, OutboundEvent};
+use crate::limits::TRUNK_RUN_MAX;
+use crate::map::IdMap;
+use crate::peer::Source;
+use crate::wire::{DeliverWriter, RunHeader, TRUNK, TRUNKS_SINCE};
+
+/// Marks the slot of a trunk in a peer's list of ready channels.
+pub(super) const TRUNK_SLOT: u32 = 1 << 31;
+
+/// What is counted for each row of a shard. Positions count slots since the source began.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tally {
+    /// The position of the channel's first kept slot.
+    pub left: u64,
+    /// While it is in a trunk: the position behind its last slot.
+    end: u64,
+    /// The slot of that trunk plus one, or 0.
+    trunk: u32,
+}
+
+#[derive(Debug)]
+struct SetTallies {
+    sharding: Sharding,
+    tallies: Vec<Tally>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Trunk {
+    /// `None` if the slot is free.
+    to: Option<(u32, SetId)>,
+    pub rows: Queue,
+    /// The shard of each row, or `NO_SHARD` for one that was sent and whose channel has left.
+    pub shards: VecDeque<u16>,
+    /// How many rows have been handled, accepted and sent.
+    handled: u64,
+    accepted: u64,
+    sent: u64,
+    is_listed: bool,
+    /// Since when its rows have been searched for single channels, and how often.
+    searches: (u64, u32),
+}
+
+impl Trunk {
+    /// The kept rows that have been sent.
+    pub fn kept_sent(&self) -> usize {
+        (self.sent - self.handled) as usize
+    }
+
+    pub fn has_unsent(&self) -> bool {
+        self.kept_sent() < self.rows.len()
+    }
+
+    pub fn set(&self) -> Option<SetId> {
+        self.to.map(|(_, set)| set)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Trunks {
+    pub all: Vec<Trunk>,
+    /// By peer and set.
+    slots: IdMap<(u32, SetId), usize>,
+    /// By set.
+    sets: Vec<Option<SetTallies>>,
+    /// Channels that are in a trunk.
+    joined: usize,
+    shards_min: u16,
+    /// The shards of the run at hand, and its rows by trunk.
+    shards: Vec<u16>,
+    groups: Groups,
+}
+
+impl Default for Trunks {
+    fn default() -> Self {
+        let (all, slots, sets, shards, groups) = Default::default();
+        Self { all, slots, sets, joined: 0, shards_min: MIXED_SHARDS_MIN, shards, groups }
+    }
+}
+
+impl Trunks {
+    /// Positions outlive a set, so that those of its successor follow them.
+    pub fn add_set(&mut self, set: SetId, sharding: Sharding) {
+        let at = usize::from(set.0);
+        if self.sets.len() <= at {
+            self.sets.resize_with(at + 1, || None);
+        }
+        let entry = self.sets[at].get_or_insert(SetTallies { sharding, tallies: Vec::new() });
+        entry.sharding = sharding;
+        entry.tallies.resize(entry.tallies.len().max(sharding.shards().into()), Tally::default());
+    }
+
+    #[inline]
+    fn set(&self, set: SetId) -> Option<&SetTallies> {
+        self.sets.get(usize::from(set.0))?.as_ref()
+    }
+
+    #[inline]
+    fn tallies_mut(sets: &mut [Option<SetTallies>], set: SetId) -> &mut [Tally] {
+        sets.get_mut(usize::from(set.0)).and_then(Option::as_mut).map_or(&mut [], |set| &mut set.tallies)
+    }
+
+    #[inline]
+    pub fn tally(&self, shard: ShardId) -> Tally {
+        self.set(shard.set).and_then(|set| set.tallies.get(usize::from(shard.index.0))).copied().unwrap_or_default()
+    }
+
+    /// The shard must have been in a view.
+    #[inline]
+    pub fn tally_mut(&mut self, shard: ShardId) -> &mut Tally {
+        &mut Self::tallies_mut(&mut self.sets, shard.set)[usize::from(shard.index.0)]
+    }
+
+    /// The slots that a channel keeps, with those in its trunk.
+    #[inline]
+    pub fn waiting(&self, channel: &Channel) -> usize {
+        match channel.joined {
+            Some(_) => self.tally(channel.shard).waiting(),
+            None => channel.len(),
+        }
+    }
+
+    /// The sequence number of a channel's last slot, with those in its trunk.
+    pub fn end(&self, channel: &Channel) -> u64 {
+        channel.end() + channel.joined.map_or(0, |joined| self.tally(channel.shard).end - joined.end)
+    }
+
+    /// The same for its first kept slot.
+    pub fn base(&self, channel: &Channel) -> u64 {
+        self.end(channel) + 1 - self.waiting(channel) as u64
+    }
+
+    fn find(&self, peer: u32, set: SetId) -> Option<usize> {
+        self.slots.get(&(peer, set)).copied()
+    }
+}
+
+impl Tally {
+    #[inline]
+    fn waiting(self) -> usize {
+        (self.end - self.left) as usize
+    }
+}
+
+impl Outbound {
+    /// Only the channels of sets with so many shards join trunks.
+    pub fn set_trunk_shards_min(&mut self, shards: u16) {
+        self.trunks.shards_min = shards;
+    }
+
+    /// How many channels are in trunks.
+    #[must_use]
+    pub fn channels_in_trunks(&self) -> usize {
+        self.trunks.joined
+    }
+
+    /// How many slots have left the front of the channel to this shard, handled or lost.
+    #[inline]
+    #[must_use]
+    pub fn left(&self, shard: ShardId) -> u64 {
+        self.trunks.tally(shard).left
+    }
+
+    /// Appends the messages of a run whose channels are in trunks, and returns the others. Like an [`Appender`](super::Appender), it
+    /// checks no bound. `placed` hears of each row that was taken, with its shard and its position, counted as by [`Outbound::left`].
+    #[inline]
+    pub fn enqueue_mixed(&mut self, set: SetId, run: Run, mut placed: impl FnMut(usize, ShardId, u64)) -> Option<Run> {
+        let Some(sharding) = self.trunks.set(set).map(|it| it.sharding).filter(|_| self.trunks.joined > 0) else {
+            return Some(run);
+        };
+        let Trunks { sets, shards, .. } = &mut self.trunks;
+        shards.clear();
+        run.shards(sharding, shards);
+        let tallies = Trunks::tallies_mut(sets, set);
+        let first = tallies.get(usize::from(*shards.first()?)).map_or(0, |tally| tally.trunk);
+        let mut differs = 0;
+        for (row, &shard) in shards.iter().enumerate() {
+            let Some(tally) = tallies.get_mut(usize::from(shard)) else {
+                differs = u32::MAX;
+                continue;
+            };
+            if tally.trunk > 0 {
+                placed(row, ShardId::new(set, ShardIndex(shard)), tally.end);
+            }
+            // It means nothing outside a trunk.
+            tally.end += 1;
+            differs |= tally.trunk ^ first;
+        }
+        if differs > 0 {
+            return self.divide_among_trunks(set, &run);
+        }
+        let Some(at) = first.checked_sub(1) else { return Some(run) };
+        let (trunk, count) = (&mut self.trunks.all[at as usize], run.len());
+        trunk.shards.extend(&self.trunks.shards);
+        trunk.rows.push_run(run);
+        self.trunk_grew(at, count);
+        None
+    }
+
+    fn divide_among_trunks(&mut self, set: SetId, run: &Run) -> Option<Run> {
+        let (mut groups, mut rest) = (std::mem::take(&mut self.trunks.groups), None);
+        let tallies = Trunks::tallies_mut(&mut self.trunks.sets, set);
+        let trunk_of = |&shard: &u16| tallies.get(usize::from(shard)).map_or(0, |tally| tally.trunk as usize);
+        groups.divide(self.trunks.shards.iter().map(trunk_of));
+        for (group, rows) in groups.iter() {
+            let part = groups.select(rows, run);
+            let Some(at) = group.checked_sub(1) else {
+                rest = Some(part);
+                continue;
+            };
+            let Trunks { all, shards, .. } = &mut self.trunks;
+            all[at].shards.extend(rows.iter().map(|&row| shards[row as usize]));
+            all[at].rows.push_run(part);
+            self.trunk_grew(at as u32, rows.len());
+        }
+        self.trunks.groups = groups;
+        rest
+    }
+
+    /// Appends one shard's run to its trunk, and returns its position among what the channel keeps.
+    pub(super) fn push_run_to_trunk(&mut self, at: u32, shard: ShardId, run: Run) -> usize {
+        let count = run.len();
+        self.trunks.all[at as usize].rows.push_run(run);
+        self.pushed_to_trunk(at, shard, count)
+    }
+
+    /// The same for a simple message.
+    #[inline]
+    pub(super) fn push_to_trunk(&mut self, at: u32, shard: ShardId, envelope: &Envelope) -> usize {
+        self.trunks.all[at as usize].rows.push(envelope);
+        self.pushed_to_trunk(at, shard, 1)
+    }
+
+    #[inline]
+    fn pushed_to_trunk(&mut self, at: u32, shard: ShardId, count: usize) -> usize {
+        self.trunks.all[at as usize].shards.extend(repeat_n(shard.index.0, count));
+        self.trunk_grew(at, count);
+        let tally = self.trunks.tally_mut(shard);
+        tally.end += count as u64;
+        tally.waiting() - count
+    }
+
+    #[inline]
+    fn trunk_grew(&mut self, at: u32, count: usize) {
+        let trunk = &mut self.trunks.all[at as usize];
+        let Some((peer, _)) = trunk.to else { unreachable!("C3: a trunk ends only when its channels have left") };
+        self.total += count;
+        self.peers.of_mut(peer).queued += count;
+        if !std::mem::replace(&mut trunk.is_listed, true) {
+            self.peers.of_mut(peer).ready.push_back(TRUNK_SLOT | at);
+            self.wake(peer);
+        }
+    }
+
+    /// Whether a channel that has just sent a run of `count` slots to this peer should join its trunk.
+    #[inline]
+    pub(super) fn may_join(&self, channel: &Channel, peer: u32, count: usize) -> bool {
+        let link = self.peers.of(peer);
+        count < TRUNK_RUN_MAX
+            && self.trunks.set(channel.shard.set).is_some_and(|set| set.sharding.shards() >= self.trunks.shards_min)
+            && channel.sent_through == channel.end()
+            && channel.rests_until_ns <= self.now.mono_ns
+            && link.version >= TRUNKS_SINCE
+            && Source::Node(link.incarnation) != self.source
+            && self.routes.of(channel.shard).is_some_and(|route| !route.journaled)
+    }
+
+    pub(super) fn join(&mut self, slot: u32, peer: u32) {
+        let (channel, trunks) = (&mut self.channels[slot as usize], &mut self.trunks);
+        let at = trunks.find(peer, channel.shard.set).unwrap_or_else(|| {
+            let at = trunks.all.iter().position(|trunk| trunk.to.is_none()).unwrap_or(trunks.all.len());
+            trunks.all.resize_with(trunks.all.len().max(at + 1), Trunk::default);
+            trunks.all[at].to = Some((peer, channel.shard.set));
+            trunks.slots.insert((peer, channel.shard.set), at);
+            at
+        });
+        let tally = trunks.tally_mut(channel.shard);
+        (tally.end, tally.trunk) = (tally.left + channel.len() as u64, at as u32 + 1);
+        channel.joined = Some(Joined { trunk: at as u32, end: tally.end });
+        trunks.joined += 1;
+    }
+
+    /// Writes a run of at most `room` rows, and returns how many. A trunk with more takes another turn.
+    pub(super) fn send_trunk(&mut self, at: u32, writer: &mut DeliverWriter<'_>, room: usize) -> usize {
+        let trunk = &mut self.trunks.all[at as usize];
+        let rows = trunk.kept_sent()..trunk.rows.len().min(trunk.kept_sent() + room);
+        trunk.is_listed = false;
+        let Some((peer, set)) = trunk.to.filter(|_| !rows.is_empty()) else { return 0 };
+        let (shard, first_seq) = (ShardId::new(set, TRUNK), trunk.sent + 1);
+        let header = RunHeader { shard, count: 0, generation: 1, attempt: 1, epoch: Epoch::NONE, first_seq };
+        let count = writer.run_from(&header, &trunk.rows, rows);
+        trunk.sent += count as u64;
+        trunk.is_listed = trunk.has_unsent();
+        let peer = self.peers.of_mut(peer);
+        peer.in_transit += count;
+        peer.ready.extend(trunk.is_listed.then_some(TRUNK_SLOT | at));
+        count
+    }
+
+    /// The rows of a trunk have been accepted and handled up to these numbers, unless their channels were refused before.
+    pub(super) fn trunk_acknowledged(&mut self, peer: Incarnation, set: SetId, accepted: u64, handled: u64) {
+        let Some((peer, at)) = self.peers.find(peer).and_then(|peer| Some((peer, self.trunks.find(peer, set)?))) else {
+            return;
+        };
+        let Trunks { all, sets, .. } = &mut self.trunks;
+        let trunk = &mut all[at];
+        if accepted > trunk.sent || accepted < trunk.accepted || handled < trunk.handled {
+            self.stats.impossible_answers += 1;
+            return;
+        }
+        let (rows, tallies) = ((handled - trunk.handled) as usize, Trunks::tallies_mut(sets, set));
+        let (mut count, (front, back)) = (0, trunk.shards.as_slices());
+        for shards in [&front[..rows.min(front.len())], &back[..rows.saturating_sub(front.len())]] {
+            for &shard in shards {
+                if let Some(tally) = tallies.get_mut(usize::from(shard)) {
+                    tally.left += 1;
+                    count += 1;
+                }
+            }
+        }
+        trunk.shards.drain(..rows);
+        trunk.rows.drop_front(rows);
+        trunk.rows.shrink();
+        let link = self.peers.of_mut(peer);
+        link.in_transit -= (accepted - trunk.accepted) as usize;
+        link.queued -= count;
+        (trunk.accepted, trunk.handled) = (accepted, handled);
+        self.total -= count;
+        self.stats.handled += count as u64;
+        self.wake(peer);
+        if count > 0 {
+            self.tell(|| OutboundEvent::HandledInTrunk { count: count as u64 });
+        }
+    }
+}

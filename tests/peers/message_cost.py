@@ -1,0 +1,152 @@
+"""Counts the instructions that a message takes, with callgrind, over its sender and its receiver. See README.md."""
+
+import argparse
+import ctypes
+import dataclasses
+import errno
+import os
+import platform
+import re
+import signal
+import struct
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+
+# The metric that counts each row's messages, and whether the benchmark's own process sends them.
+ROWS = {
+    "tells": ("ringfleet_agent_client_in_total", True),
+    "batched-asks": ("ringfleet_agent_client_in_total", True),
+    "link": ("ringfleet_agent_node_in_total", False),
+}
+ACTORS = 100_000
+WARM_MESSAGES = 300_000
+RATIO_MAX = 1.5
+DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+@dataclasses.dataclass
+class Node:
+    pid: int
+    http: str
+
+    def metric(self, name: str) -> float:
+        with DIRECT.open(f"http://{self.http}/metrics", timeout=60) as page:
+            lines = page.read().decode().splitlines()
+        return sum(float(line.split()[-1]) for line in lines if re.match(rf"{name}\b", line))
+
+
+def hide_auxiliary_vector() -> None:
+    """Makes prctl(PR_GET_AUXV) fail in this process and its children, as before Linux 6.4. It would name a vDSO that Valgrind has unmapped."""
+    load, skip_unless, answer = 0x20, 0x15, 0x06
+    prctl, get_auxv = {"x86_64": 157, "aarch64": 167}[platform.machine()], 0x41555856
+    fail, allow = 0x0005_0000 | errno.EINVAL, 0x7FFF_0000
+    steps = [(load, 0, 0), (skip_unless, 3, prctl), (load, 0, 16), (skip_unless, 1, get_auxv), (answer, 0, fail), (answer, 0, allow)]
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", what, 0, skip, value) for what, skip, value in steps))
+    libc, no_new_privileges, set_seccomp, as_filter = ctypes.CDLL(None, use_errno=True), 38, 22, 2
+    program = struct.pack("HP", len(steps), ctypes.addressof(code))
+    if libc.prctl(no_new_privileges, 1, 0, 0, 0) or libc.prctl(set_seccomp, as_filter, program, 0, 0):
+        raise OSError(ctypes.get_errno(), "installing a seccomp filter")
+
+
+def nodes_of(parent: int) -> list[Node]:
+    """The node processes that a benchmark has started."""
+    nodes = []
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        try:
+            is_child = int(stat.read_text().rsplit(")", 1)[1].split()[1]) == parent
+            words = (stat.parent / "cmdline").read_text().split("\0")
+        except OSError:
+            continue
+        if is_child and "node" in words:
+            nodes.append(Node(int(stat.parent.name), words[words.index("--http") + 1]))
+    return nodes
+
+
+def dump(pid: int, folder: Path) -> int:
+    """The instructions of a process since its last dump."""
+    before = set(folder.glob(f"{pid}.*"))
+    subprocess.run(["vgdb", f"--pid={pid}", "dump"], check=True, capture_output=True, timeout=60)
+    (new,) = set(folder.glob(f"{pid}.*")) - before
+    (total,) = re.findall(r"^totals: (\d+)", new.read_text(errors="replace"), re.MULTILINE)
+    return int(total)
+
+
+def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> float:
+    """Waits until the row is under way, and returns its instructions per message."""
+    (name, has_client), nodes = ROWS[row], nodes_of(bench)
+
+    def messages() -> float:
+        return sum(node.metric(name) for node in nodes)
+
+    def wait_for(total: float) -> float:
+        deadline = time.monotonic() + 600
+        while messages() < total:
+            if time.monotonic() > deadline:
+                raise SystemExit(f"{row} has not begun within ten minutes")
+            time.sleep(0.5)
+        return time.monotonic()
+
+    # Every actor is asked once before the load begins, and channels join their trunks during the first messages.
+    asked = messages() + ACTORS * has_client
+    started = wait_for(asked + 1)
+    wait_for(asked + WARM_MESSAGES)
+    pids = [node.pid for node in nodes] + [bench] * has_client
+    begun = [(messages(), dump(pid, folder))[0] for pid in pids]
+    time.sleep(options.seconds)
+    ended = [(messages(), dump(pid, folder)) for pid in pids]
+    if time.monotonic() + 1 > started + options.seconds + options.warm_up:
+        raise SystemExit(f"{row} may have ended while it was counted; raise --warm-up")
+    return sum(instructions / (last - first) for first, (last, instructions) in zip(begun, ended, strict=True))
+
+
+def measure(options: argparse.Namespace, shards: int, folder: Path) -> dict[str, float]:
+    """One run of `bench cluster`, which checks the counts of its rows."""
+    callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={folder}/%p"]
+    children = ["--trace-children=yes", "--trace-children-skip-by-arg=coordinator"]
+    bench = [options.binary, "bench", "cluster", "--rows", ",".join(options.rows), "--shards", str(shards), "--actors", str(ACTORS)]
+    times = ["--duration", f"{options.seconds + options.warm_up}s", "--timeout", "10m"]
+    figures = {}
+    command = callgrind + children + bench + times
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, start_new_session=True) as process:
+        try:
+            for line in process.stderr or ():
+                print(line, end="", file=sys.stderr)
+                found = re.match(r"measuring (\S+) on ", line)
+                if found and found[1] in options.rows:
+                    figures[found[1]] = count(process.pid, found[1], options, folder)
+        except BaseException:
+            os.killpg(process.pid, signal.SIGTERM)
+            raise
+    if process.returncode != 0:
+        raise SystemExit(f"bench cluster failed at {shards} shards")
+    return figures
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", help="a release build of ringfleet")
+    parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS))
+    parser.add_argument("--shards", nargs="+", type=int, default=[8, 4096], help="each is compared with the first")
+    parser.add_argument("--seconds", type=int, default=8, help="how long each row is counted")
+    parser.add_argument("--warm-up", type=int, default=10, help="seconds that each row runs longer than that")
+    parser.add_argument("--keep", type=Path, help="a folder that keeps callgrind's profiles")
+    options = parser.parse_args()
+    hide_auxiliary_vector()
+    with tempfile.TemporaryDirectory() as temporary:
+        runs = {shards: measure(options, shards, options.keep or Path(temporary)) for shards in options.shards}
+    print("row shards instructions_per_message ratio")
+    ratios = []
+    for row in options.rows:
+        for shards, figures in runs.items():
+            ratios.append(figures[row] / runs[options.shards[0]][row])
+            print(f"{row} {shards} {figures[row]:.0f} {ratios[-1]:.2f}")
+    if max(ratios) > RATIO_MAX:
+        raise SystemExit(f"a message takes more than {RATIO_MAX} times as many instructions as with {options.shards[0]} shards")
+
+
+if __name__ == "__main__":
+    main()
