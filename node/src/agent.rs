@@ -365,6 +365,7 @@ impl Agent {
                 self.packages.follow(&supplement.packages, view, &mut self.proto);
                 self.tables.follow(tables, view, &mut self.proto);
                 self.follow_supplement();
+                self.pace_migrations();
                 self.spans.follow(view, self.seats.iter().filter_map(|seat| seat.pump.as_ref()));
                 self.proto.handle_view(now, view);
                 self.storage.iter_mut().for_each(|storage| storage.follow(view));

@@ -449,6 +449,7 @@ impl Node {
         let stop = async {
             stop.await;
             stopping = true;
+            self.shared.stopping.store(true, std::sync::atomic::Ordering::Relaxed);
             saved = drain.run(drain_timeout).await;
         };
         let run = async move {

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -243,6 +243,8 @@ pub struct Shared {
     pub(crate) env: Env,
     snapshot: Mutex<Snapshot>,
     turned_at_ns: AtomicU64,
+    /// The node drains itself before it stops.
+    pub(crate) stopping: AtomicBool,
     endpoints: Mutex<Vec<LinkMonitor>>,
     pub(crate) stripes: Arc<StripeCounters>,
     pub(crate) gate: crate::gate::Gate,
@@ -264,6 +266,7 @@ impl Shared {
             env: env.clone(),
             snapshot: Mutex::new(snapshot),
             turned_at_ns: AtomicU64::new(env.monotonic_ns()),
+            stopping: AtomicBool::new(false),
             endpoints: Mutex::default(),
             stripes: Arc::default(),
             gate: crate::gate::Gate::default(),

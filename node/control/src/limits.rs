@@ -39,6 +39,9 @@ pub const MEMBERS_VIEW_BYTES_MAX: usize = 176 << 10;
 pub const RELEASED_MAX: usize = 8192;
 /// Migrations in progress in the cluster. One more `move shard` is refused; other moves wait.
 pub const MIGRATIONS_MAX: usize = 64;
+/// Migrations of one node that start, pause and commit together. A larger batch takes fewer log records, and pauses each shard for longer.
+#[doc(hidden)]
+pub const MIGRATION_BATCH_MAX: usize = 4;
 /// The longest wait of a long poll. A longer one is cut to this.
 pub const WATCH_WAIT_MS_MAX: u32 = 30_000;
 /// The longest deadline of a request. A longer one is cut to this.

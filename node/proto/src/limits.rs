@@ -64,6 +64,20 @@ pub(crate) const TRANSFER_CHUNK_BYTES: usize = 208 << 10;
 pub(crate) const TRANSFER_WINDOW_BYTES: usize = 2 << 20;
 /// How long the source of a migration waits without progress before it asks for an abort.
 pub(crate) const MIGRATION_STALL_MS: u64 = 10_000;
+/// How long a loaded shard waits for the rest of its batch before it commits without them.
+pub(crate) const COMMIT_DELAY_MS: u64 = 100;
+/// The same for the reports that an end is prepared or done. No shard is paused for these.
+pub(crate) const REPORT_DELAY_MS: u64 = 20;
+/// How long a batch that makes no progress keeps the next one waiting.
+pub(crate) const TURN_IDLE_MS: u64 = 50;
+/// How long a running shard waits for its turn to leave. Then it pauses whatever else is under way.
+pub(crate) const TURN_WAIT_MS_MAX: u64 = 2_000;
+/// The rest that a node takes after a migration, for each message that it has taken in meanwhile.
+pub(crate) const REST_NS_PER_MESSAGE: u64 = 8_000;
+/// The longest rest, in multiples of the time that the migration took. So migrations get at least a fifth of a busy node's time.
+pub(crate) const REST_FACTOR_MAX: u64 = 4;
+/// The longest rest after any migrations.
+pub(crate) const REST_MS_MAX: u64 = 1_000;
 /// How long a move, a checkpoint or a deletion waits for messages in a worker's ingress. Then the node takes that ingress back.
 pub(crate) const INGRESS_PATIENCE_MS: u64 = 250;
 /// How long they wait for a flush of a device's rings. Then the device returns what is in them.
@@ -116,6 +130,7 @@ const _: () = assert!(
     "a frame in which every envelope is a run of its own fits"
 );
 const _: () = assert!(OUTBOUND_CHANNEL_MAX <= OUTBOUND_PEER_MAX && OUTBOUND_PEER_MAX <= OUTBOUND_TOTAL_MAX);
+const _: () = assert!(REST_MS_MAX < TURN_WAIT_MS_MAX && TURN_WAIT_MS_MAX < MIGRATION_STALL_MS, "a wait is no stall");
 const _: () = assert!(EGRESS_RESERVE * 2 <= OUTBOUND_CHANNEL_MAX);
 const _: () = assert!(
     CLUSTER_SHARDS_MAX * 2 <= OUTBOUND_PEER_MAX,

@@ -1,5 +1,7 @@
 //! The agent's part of migration: it passes images between devices and the protocol, and reports to the coordinator.
 
+use std::sync::atomic::Ordering;
+
 use ringfleet_abi::limits::TIMER_DELAY_MS_MAX;
 use ringfleet_abi::{Control, DeviceIndex, Epoch, ShardId, Status};
 use ringfleet_gpu::image::Image;
@@ -53,6 +55,13 @@ impl Agent {
         let digest = image.digest();
         pump.images().put(shard, image);
         pump.submit(Control::Restore { shard, epoch, digest });
+    }
+
+    /// A node that is stopping loses what has not left in time, so its migrations take no rests.
+    pub(super) fn pace_migrations(&mut self) {
+        if self.shared.stopping.load(Ordering::Relaxed) {
+            self.proto.hurry_migrations();
+        }
     }
 
     /// Reports that do not fit into the queue wait for the next turn.

@@ -70,6 +70,12 @@ impl NodeProto {
         self.migrations.age_image = Some(age);
     }
 
+    /// From now on, shards leave without rests for the node's other work.
+    #[doc(hidden)]
+    pub fn hurry_migrations(&mut self) {
+        self.migrations.hurry();
+    }
+
     /// Returns whether anything changed.
     pub(super) fn advance_migrations(&mut self) -> bool {
         if self.migrations.is_empty() {

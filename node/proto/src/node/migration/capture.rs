@@ -3,9 +3,11 @@
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Control, Envelope, WorkerIndex};
 
+use super::pace::Reading;
 use super::transfer::Upload;
 use super::{Context, Migration, ShardImage, Step};
 use crate::control::migration::{MigrationEvent, MigrationPhase};
+use crate::limits::TURN_WAIT_MS_MAX;
 use crate::node::residence::{Resident, State};
 use crate::now::NS_PER_MS;
 use crate::wire::transfer::{PIECES_SINCE, UNREAD_SINCE};
@@ -18,7 +20,7 @@ impl Migration {
         match self.view.phase {
             MigrationPhase::Committed | MigrationPhase::Aborted => return Some(Step::Finished),
             // A node holds one copy of a shard, so a move within it takes its room after the capture.
-            MigrationPhase::Preparing if self.is_target => return self.report_prepared(cx),
+            MigrationPhase::Preparing if self.is_target => return self.report_prepared(),
             MigrationPhase::Transferring if !self.failed => {}
             _ => return None,
         }
@@ -30,6 +32,10 @@ impl Migration {
         if !self.is_target && link.is_none() || resident.state != State::Live || resident.epoch.0 != self.view.epoch {
             return None;
         }
+        if !self.is_target && !self.is_due(cx.now, self.turn_ns.min(self.progress_ns + TURN_WAIT_MS_MAX * NS_PER_MS)) {
+            return None;
+        }
+        self.began = Some(Reading::of(cx));
         self.piece_bytes.take_if(|_| link.is_some_and(|link| cx.links.version_of(link) < PIECES_SINCE));
         self.carries_unread = self.is_target || link.is_some_and(|link| cx.links.version_of(link) >= UNREAD_SINCE);
         self.times.paused = Some(cx.now.mono_ns);

@@ -12,8 +12,12 @@
 //!
 //! The source starts at `Serving` and a remote target at `Absent`. After the capture both run the same code, which moves the node's copy
 //! of the shard towards a goal that follows from the view alone. So commit, abort and moves within a node need no separate paths.
+//!
+//! Migrations go in batches: `pace` says when the next may pause, and `reports` lets them share log records.
 
 mod capture;
+mod pace;
+mod reports;
 mod restore;
 mod transfer;
 
@@ -25,6 +29,8 @@ use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{DeviceIndex, Envelope, LostReason, ShardId, Status, TransferError};
 use ringfleet_runs::image_buffers;
 
+use self::pace::{Pace, Reading};
+use self::reports::Reports;
 use self::transfer::Upload;
 use super::dead_letters::DeadLetterLog;
 use super::durability::Durable;
@@ -35,6 +41,7 @@ use super::producers::Producers;
 use super::residence::{Residence, State};
 use crate::action::Action;
 use crate::control::NodeView;
+use crate::control::limits::MIGRATION_BATCH_MAX;
 use crate::control::migration::{MigrationEvent, MigrationPhase, MigrationReport, MigrationView};
 use crate::inbound::Inbound;
 use crate::ledger::Ledger;
@@ -153,6 +160,12 @@ struct Migration {
     /// What has arrived of the next piece, and the bytes of the pieces before it.
     download: Vec<u8>,
     downloaded: usize,
+    /// From when the source may pause a shard that leaves the node.
+    turn_ns: u64,
+    /// When the source paused the shard, or its first chunk came to the target.
+    began: Option<Reading>,
+    /// What it has to report with its batch.
+    events: Vec<MigrationEvent>,
     prepared: bool,
     failed: bool,
     /// When a device that refused the shard may be asked again.
@@ -188,6 +201,9 @@ impl Migration {
             upload: None,
             download: Vec::new(),
             downloaded: 0,
+            turn_ns: 0,
+            began: None,
+            events: Vec::new(),
             prepared: false,
             failed: false,
             retry_ns: None,
@@ -291,26 +307,27 @@ impl Migration {
         let us =
             |from: Option<u64>, to: Option<u64>| from.zip(to).map_or(0, |(from, to)| to.saturating_sub(from) / 1000);
         let is_committed = self.view.phase == MigrationPhase::Committed;
+        let mut events = std::mem::take(&mut self.events);
         if self.is_source {
-            cx.effects.push(self.report(MigrationEvent::SourceDone {
+            events.push(MigrationEvent::SourceDone {
                 capture_us: us(paused, captured),
                 transfer_us: us(captured, sent.or(decided.filter(|_| !self.is_target))),
                 pause_us: us(paused, if is_committed { decided } else { now }),
-            }));
+            });
         }
         if self.is_target {
-            cx.effects.push(self.report(MigrationEvent::TargetDone {
+            events.push(MigrationEvent::TargetDone {
                 restore_us: us(received.or(captured), loaded),
                 commit_us: us(loaded, decided),
                 activate_us: us(decided.filter(|_| is_committed), now),
-            }));
+            });
         }
         if self.in_custody {
             cx.ledger.lost[LostReason::ShardRestarted as usize] += self.carried();
         }
         // The entry stays until the view drops it, so that it is not started again.
         let pieces = std::mem::take(&mut self.pieces).into_iter().chain(self.image.take());
-        *self = Migration { step: Step::Finished, ..Migration::new(self.view, 0, 0) };
+        *self = Migration { step: Step::Finished, events, ..Migration::new(self.view, 0, 0) };
         pieces.filter_map(|piece| Arc::into_inner(piece.bytes)).for_each(image_buffers::give);
     }
 
@@ -349,6 +366,8 @@ pub(super) struct Context<'a> {
 pub(super) struct Migrations {
     /// Oldest first.
     all: Vec<Migration>,
+    pace: Pace,
+    reports: Reports,
     /// In place of [`TRANSFER_PIECE_BYTES`].
     pub piece_bytes: Option<u32>,
     /// Takes so many milliseconds off the delays of an image's timers.
@@ -357,7 +376,12 @@ pub(super) struct Migrations {
 
 impl Migrations {
     pub fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.all.is_empty() && self.reports.is_empty()
+    }
+
+    /// Ends the rests between batches for good.
+    pub fn hurry(&mut self) {
+        self.pace.is_hurried = true;
     }
 
     /// A device answered [`ringfleet_abi::Control::Capture`] with this image.
@@ -420,6 +444,7 @@ impl Migrations {
     /// Takes every step that is possible now. If there was one, returns the shards whose migration has finished.
     pub fn advance(&mut self, cx: &mut Context<'_>) -> Option<Vec<ShardId>> {
         let (mut finished, mut progress) = (Vec::new(), false);
+        let (turn_ns, mut paused) = (self.pace.next_turn_ns(&self.all), 0);
         for at in 0..self.all.len() {
             let (earlier, [migration, later @ ..]) = self.all.split_at_mut(at) else { break };
             migration.wake_ns = None;
@@ -433,19 +458,25 @@ impl Migrations {
                 let is_free = |slot: &u8| earlier.iter().chain(&*later).all(|other| other.slot != Some(*slot));
                 migration.slot = (0..STAGING_SLOTS).find(is_free);
             }
-            let messages = migration.messages.len();
+            // A batch that fills up is progress, so the next call gives the others their time.
+            migration.turn_ns = if paused < MIGRATION_BATCH_MAX { turn_ns } else { u64::MAX };
+            let (messages, had_begun) = (migration.messages.len(), migration.began.is_some());
             while let Some(step) = migration.next_step(cx) {
                 tracing::debug!(id = migration.view.id, shard = %migration.shard(), ?step, "migration");
                 (migration.step, migration.progress_ns, progress) = (step, cx.now.mono_ns, true);
             }
             progress |= migration.messages.len() != messages;
+            paused += usize::from(!had_begun && migration.began.is_some() && !migration.is_target);
             if migration.step == Step::Finished {
+                migration.began.into_iter().for_each(|began| self.pace.charge(began, Reading::of(cx)));
                 migration.finish(cx);
                 finished.push(migration.shard());
             } else {
                 migration.check_stall(cx);
             }
+            self.reports.hold(cx.now.mono_ns, migration);
         }
+        self.reports.release(&self.all, cx);
         self.send_chunks(cx);
         progress.then_some(finished)
     }
@@ -513,6 +544,7 @@ impl Migrations {
 
     /// This incarnation ends. Returns how many messages and timers are lost with its migrations.
     pub fn abandon(&mut self, ledger: &mut Ledger) -> u64 {
+        self.reports = Reports::default();
         let mut lost = 0;
         for migration in std::mem::take(&mut self.all) {
             // The commit may be in the log already, and then the source reports nothing.
@@ -555,7 +587,7 @@ impl Migrations {
     }
 
     pub fn due_ns(&self) -> Option<u64> {
-        self.all.iter().filter_map(|migration| migration.wake_ns).min()
+        self.all.iter().filter_map(|migration| migration.wake_ns).chain(self.reports.due_ns()).min()
     }
 }
 

@@ -98,7 +98,7 @@ impl Migration {
 
     fn reserve(&mut self, resident: Resident, cx: &mut Context<'_>) -> Option<Step> {
         if self.image.is_none() && self.pieces.is_empty() {
-            return if cx.residence.has_current_routes(resident.device) { self.report_prepared(cx) } else { None };
+            return if cx.residence.has_current_routes(resident.device) { self.report_prepared() } else { None };
         }
         // The source takes its timer slots back in case of an abort.
         let wants_room = self.step == Step::Empty && (self.is_target || self.timers() > 0 && self.retry_ns.is_none());
@@ -113,15 +113,15 @@ impl Migration {
         if self.is_target && self.times.loaded.is_none() {
             self.times.loaded = Some(cx.now.mono_ns);
             let event = MigrationEvent::Loaded { bytes: self.image_bytes(), actors: image.actors.into() };
-            cx.effects.push(self.report(event));
+            self.events.push(event);
         }
         None
     }
 
     /// Always returns `None`: the next step waits for the coordinator or the source.
-    pub(super) fn report_prepared(&mut self, cx: &mut Context<'_>) -> Option<Step> {
+    pub(super) fn report_prepared(&mut self) -> Option<Step> {
         if !std::mem::replace(&mut self.prepared, true) {
-            cx.effects.push(self.report(MigrationEvent::Prepared));
+            self.events.push(MigrationEvent::Prepared);
         }
         None
     }

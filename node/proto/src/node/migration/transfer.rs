@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ringfleet_abi::{Envelope, Epoch, Incarnation};
 use ringfleet_runs::image_buffers;
 
+use super::pace::Reading;
 use super::{Context, Migration, Migrations, ShardImage, Step};
 use crate::action::Action;
 use crate::dictionary::Dictionary;
@@ -34,6 +35,10 @@ impl Upload {
 
     fn available(&self) -> usize {
         self.parts.last().map_or(0, |(end, _)| *end)
+    }
+
+    pub(super) fn is_sent(&self) -> bool {
+        self.last_at.is_some() && self.sent == self.available()
     }
 
     fn is_done(&self) -> bool {
@@ -95,6 +100,7 @@ impl Migration {
         chunk: &[u8],
         cx: &mut Context<'_>,
     ) -> Result<(), (String, bool)> {
+        self.began.get_or_insert(Reading::of(cx));
         if is_last {
             self.times.arriving.get_or_insert(cx.now.mono_ns);
         }

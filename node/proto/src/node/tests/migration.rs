@@ -24,6 +24,8 @@ pub struct Migrations {
     pub committed: u64,
     pub aborted: u64,
     pub failures: Vec<String>,
+    /// When each report came. An agent sends those of one instant in one request, which takes one log record.
+    pub reports: Vec<(u64, MigrationEvent)>,
 }
 
 impl Net {
@@ -66,6 +68,7 @@ impl Net {
     pub fn migration_reported(&mut self, MigrationReport { id, event }: MigrationReport) {
         let Some(at) = self.view.migrations.iter().position(|migration| migration.id == id) else { return };
         let migration = self.view.migrations[at];
+        self.migrations.reports.push((self.now_ns, event.clone()));
         self.view.index += 1;
         match (event, migration.phase) {
             (MigrationEvent::Prepared, MigrationPhase::Preparing) => {

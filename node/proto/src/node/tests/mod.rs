@@ -5,6 +5,7 @@
 //! order sent (C3). `RINGFLEET_SEEDS=n` runs n seeds of each scenario instead of a few.
 
 mod backlog;
+mod batches;
 mod device;
 mod durability;
 mod leaving;
