@@ -6,15 +6,16 @@ use super::holds::HoldTimers;
 use super::inventory::Inventory;
 use super::skew::Measurements;
 use super::{Move, PlacementCommand, Planning, SetRecord};
-use ringfleet_control::limits::MIGRATIONS_MAX;
+use crate::rules::Rules;
+use ringfleet_control::limits::{MIGRATION_BATCH_MAX, MIGRATIONS_MAX};
 use ringfleet_control::{MigrationPhase, MoveCause, Usage};
 use std::collections::BTreeMap;
 
 pub(super) const SECOND_NS: u64 = 1_000_000_000;
 /// Queued moves that run at once in the cluster. The rest of [`MIGRATIONS_MAX`] is left for `move shard`.
 const CLUSTER_MOVES_MAX: usize = MIGRATIONS_MAX * 3 / 4;
-/// Migrations that one node takes part in at once. It holds an image in memory for each.
-const NODE_MOVES_MAX: usize = 8;
+/// Migrations that one node takes part in at once. It holds an image in memory for each. One batch is copied while the other commits.
+const NODE_MOVES_MAX: usize = 2 * MIGRATION_BATCH_MAX;
 /// The same for moves that nobody waits for.
 const NODE_AUTOMATIC_MOVES_MAX: usize = 2;
 /// How long no capacity must have been added before shards move to it, so that nodes that start together cause one rebalance.
@@ -72,6 +73,7 @@ impl Balancer {
     pub(crate) fn propose(
         &mut self,
         planning: Planning<'_>,
+        rules: Rules,
         applied_index: u64,
         now_ns: u64,
     ) -> Option<PlacementCommand> {
@@ -103,7 +105,7 @@ impl Balancer {
         let settled = self.capacity.ages(now_ns, added).all(|(_, age)| age >= SETTLE_NS);
         let at = Some((applied_index, settled));
         if self.idle_at != at {
-            if let Some(command) = self.plan(planning, applied_index, settled) {
+            if let Some(command) = self.plan(planning, rules, applied_index, settled) {
                 return Some(command);
             }
             self.idle_at = at;
@@ -111,7 +113,13 @@ impl Balancer {
         self.measurements.relieve(planning, now_ns).map(|plan| PlacementCommand::Start { moves: vec![plan] })
     }
 
-    fn plan(&self, planning: Planning<'_>, applied_index: u64, settled: bool) -> Option<PlacementCommand> {
+    fn plan(
+        &self,
+        planning: Planning<'_>,
+        rules: Rules,
+        applied_index: u64,
+        settled: bool,
+    ) -> Option<PlacementCommand> {
         let is_due = |set: &SetRecord| settled && set.placement.new_capacity.is_some();
         let mut inventory = None;
         let (mut queue, mut balanced) = (Vec::new(), Vec::new());
@@ -127,7 +135,7 @@ impl Balancer {
             }
             queue.extend(moves);
         }
-        let moves = if queue.is_empty() { queue } else { within_limits(planning, queue) };
+        let moves = if queue.is_empty() { queue } else { within_limits(planning, rules, queue) };
         if !moves.is_empty() {
             return Some(PlacementCommand::Start { moves });
         }
@@ -136,7 +144,9 @@ impl Balancer {
 }
 
 /// The moves of `queue` that may start now. Shards that must leave go first.
-fn within_limits(planning: Planning<'_>, mut queue: Vec<Move>) -> Vec<Move> {
+///
+/// Under [`Rules::V4`] a node starts none until it has room for a whole batch. Moves that start together share their later log records too.
+fn within_limits(planning: Planning<'_>, rules: Rules, mut queue: Vec<Move>) -> Vec<Move> {
     for plan in queue.iter_mut().filter(|plan| plan.cause == MoveCause::Capacity) {
         if planning.evicts(&planning.sets[plan.shard_id().set.0], planning.shards.source_of(plan)) {
             plan.cause = MoveCause::Drain;
@@ -145,12 +155,15 @@ fn within_limits(planning: Planning<'_>, mut queue: Vec<Move>) -> Vec<Move> {
     queue.sort_by_key(|plan| plan.cause != MoveCause::Drain);
     let mut running: Vec<[u32; 2]> =
         planning.migrations.active().map(|active| [active.source.node, active.plan.target.node]).collect();
-    let mut inventory = Inventory::of(planning);
+    let count = |moves: &[[u32; 2]], node: &u32| moves.iter().filter(|ends| ends.contains(node)).count();
+    let (mut inventory, earlier) = (Inventory::of(planning), running.len());
+    let batch = if rules >= Rules::V4 { MIGRATION_BATCH_MAX } else { 1 };
     queue.retain(|plan| {
         let limit = if plan.cause == MoveCause::Capacity { NODE_AUTOMATIC_MOVES_MAX } else { NODE_MOVES_MAX };
         let ends = [planning.shards.source_of(plan).node, plan.target.node];
         let starts = running.len() < CLUSTER_MOVES_MAX
-            && ends.iter().all(|node| running.iter().filter(|other| other.contains(node)).count() < limit)
+            && ends.iter().all(|node| count(&running[..earlier], node) + batch <= NODE_MOVES_MAX)
+            && ends.iter().all(|node| count(&running, node) < limit)
             && inventory.admit(plan);
         running.extend(starts.then_some(ends));
         starts

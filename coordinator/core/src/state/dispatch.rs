@@ -355,7 +355,7 @@ impl ClusterState {
 impl Balancer {
     /// The next command to propose, if any. Call it again after every change of the state, and several times a second.
     pub fn next(&mut self, state: &ClusterState, now_ns: u64) -> Option<PlacementCommand> {
-        self.propose(state.planning(), state.applied_index, now_ns)
+        self.propose(state.planning(), state.rules, state.applied_index, now_ns)
     }
 }
 

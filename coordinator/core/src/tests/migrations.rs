@@ -4,7 +4,7 @@ use super::fleet::{Fleet, LOADED, SECOND_NS, SHARD_BYTES, SOURCE_DONE, TARGET_DO
 use super::helpers::{TYPES, devices, refusal, report};
 use super::topology::gpus;
 use crate::placement::{Balancer, PlacementCommand};
-use crate::{ClusterState, Outcome};
+use crate::{ClusterState, CommandBody, Outcome, Rules};
 use proptest::prelude::*;
 use ringfleet_control::MigrationPhase::{Aborted, Committed, Preparing, Transferring};
 use ringfleet_control::{CordonMode, MigrationEvent, MigrationInfo, RefusalCode};
@@ -105,6 +105,21 @@ fn a_new_leader_finishes_a_drain_from_a_snapshot_and_the_cordon_outlasts_a_resta
     fleet.cordon(1, None);
     assert_eq!((fleet.settle(5), fleet.spread("a")), (16, vec![16; 3]));
     assert!(fleet.kept_state());
+}
+
+#[test]
+fn a_drain_starts_no_moves_until_there_is_room_for_a_batch() {
+    let mut fleet = Fleet::of(vec![devices(&[2]); 2]);
+    fleet.cluster.plain(CommandBody::SetRules { rules: Rules::V4 });
+    fleet.apply("a", 48, "");
+    fleet.cordon(1, Some(CordonMode::Drain));
+    let mut running = Vec::new();
+    for _ in 0..6 {
+        fleet.lead();
+        running.push(fleet.cluster.state.migration_views().len());
+        (0..3).for_each(|_| fleet.advance(fleet.cluster.state.migration_views()[0]));
+    }
+    assert_eq!(running, [8, 7, 6, 5, 8, 7]);
 }
 
 #[test]
