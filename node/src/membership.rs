@@ -423,10 +423,14 @@ impl Member {
                 Ok(NodeAnswer::View(view)) if view.index > have_index => {
                     have = Some(self.show_view(view, &table_types).await)
                 }
-                Ok(NodeAnswer::ViewChanged(change)) => match have.take().and_then(|view| view.changed(change)) {
-                    Some(view) => have = Some(self.show_view(view, &table_types).await),
-                    None => tracing::warn!(have_index, "directory delta does not apply; fetching the full directory"),
-                },
+                Ok(NodeAnswer::ViewChanged(change)) => {
+                    have =
+                        self.show_changed(have.and_then(|view| view.changed(change)), have_index, &table_types).await;
+                }
+                Ok(NodeAnswer::MigrationsChanged { migrations, change }) => {
+                    let view = have.and_then(|view| migrations.apply(&view, change));
+                    have = self.show_changed(view, have_index, &table_types).await;
+                }
                 Ok(NodeAnswer::DeclareTables) => {
                     let (incarnation, deadline_ms) = (self.joined.incarnation, millis(REQUEST_DEADLINE));
                     let request = NodeRequest::DeclareTables { incarnation, tables: declared.clone(), deadline_ms };
@@ -461,6 +465,19 @@ impl Member {
         self.channels
             .supplement
             .send_if_modified(|known| known.updated(answer).map(|new| *known = Arc::new(new)).is_some())
+    }
+
+    /// [`Self::show_view`] for the view that a delta has led to, if it applied to that of `have_index`.
+    async fn show_changed(
+        &self,
+        view: Option<NodeView>,
+        have_index: u64,
+        table_types: &[String],
+    ) -> Option<Arc<NodeView>> {
+        if view.is_none() {
+            tracing::warn!(have_index, "directory delta does not apply; fetching the full directory");
+        }
+        Some(self.show_view(view?, table_types).await)
     }
 
     /// Tells the agent of a younger view, after the tables that its sets read.

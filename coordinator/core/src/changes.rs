@@ -76,6 +76,12 @@ impl Changes {
         (index >= self.from_index).then(|| self.parts.range(after..).map(|&(_, part)| part).collect())
     }
 
+    /// Whether nothing but `part` is known to have changed after the record at `index`.
+    pub(crate) fn is_only_since(&self, index: u64, part: Part) -> bool {
+        let after = (index.saturating_add(1), Part::Coordinators);
+        index >= self.from_index && self.parts.range(after..).all(|&(_, changed)| changed == part)
+    }
+
     /// Hashes the youngest of them.
     pub(crate) fn hash_recent(&self, kept: usize, hasher: &mut impl Hasher) {
         hasher.write_usize(self.parts.len().min(kept));

@@ -2,7 +2,7 @@
 
 use super::compaction::{LOG_KEPT_PART, compact};
 use super::gate::{Gate, Round};
-use super::log::{BATCH_BYTES_MAX, LogStore, LogView, LogViewer};
+use super::log::{BATCH_BYTES_MAX, LogEnd, LogStore, LogView, LogViewer};
 use super::machine::{Machine, Published};
 use super::network::Networks;
 use super::progress::CatchUp;
@@ -307,6 +307,22 @@ impl Group {
         Instant::from_ns(self.confirmed_ns.load(Ordering::Relaxed))
     }
 
+    /// The end of the log, if this coordinator seems to lead and has applied all of it.
+    pub(crate) fn settled_log_end(&self) -> Option<LogEnd> {
+        let end = self.log.end(self.id())?;
+        (self.published.state().applied_index() == end.index && self.leadership.borrow().leads).then_some(end)
+    }
+
+    /// Whether a later record proves what [`Self::confirm`] would have at the time of `end` (C1).
+    ///
+    /// A coordinator saves another's vote before it takes that one's records. So under an unchanged vote the record is its own, and a
+    /// quorum has accepted it since.
+    pub(crate) fn has_led_since(&self, end: LogEnd) -> bool {
+        // In this order: the vote must still stand after the record was applied.
+        let applied_index = self.published.state().applied_index();
+        applied_index > end.index && self.log.end(self.id()).is_some_and(|now| now.term == end.term)
+    }
+
     /// Puts a command into the log and waits for its outcome. Leadership is confirmed first, so that without a quorum
     /// nothing enters the log and the answer is certain.
     ///
@@ -317,7 +333,13 @@ impl Group {
             ReadError::NotLeader => ProposeError::NotLeader,
             ReadError::Unavailable => ProposeError::Unavailable,
         })?;
-        // After the confirmation: a new leader may not have applied the switch of the rules before it.
+        self.append(command, deadline).await
+    }
+
+    /// [`Self::propose`] without a confirmation of its own, so without a quorum the outcome is [`ProposeError::Unknown`].
+    ///
+    /// Leadership must have been confirmed in this term: a new leader may not have applied the switch of the rules before that.
+    pub(crate) async fn append(&self, command: Command, deadline: Instant) -> Result<Outcome, ProposeError> {
         let record = self.record(&command)?;
         self.proposals.fetch_add(1, Ordering::Relaxed);
         // openraft's futures are of 4 KB and more: in a box they do not make those of all requests as large.

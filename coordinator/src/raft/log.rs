@@ -65,6 +65,13 @@ impl LogView<'_> {
     }
 }
 
+/// Where a log ended while its coordinator's vote was for itself.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogEnd {
+    pub(super) term: u64,
+    pub(super) index: u64,
+}
+
 /// The log without its writer, so that who keeps this does not keep the file open.
 #[derive(Clone)]
 pub(super) struct LogViewer(Arc<Mutex<Memory>>);
@@ -72,6 +79,13 @@ pub(super) struct LogViewer(Arc<Mutex<Memory>>);
 impl LogViewer {
     pub(super) fn view(&self) -> LogView<'_> {
         LogView(self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// `None` if the log is empty, or the vote is not for coordinator `own`.
+    pub(super) fn end(&self, own: u64) -> Option<LogEnd> {
+        let memory = self.view().0;
+        let leader = memory.vote.map(|vote| vote.leader_id).filter(|leader| leader.voted_for == own)?;
+        Some(LogEnd { term: leader.term, index: *memory.log.last_key_value()?.0 })
     }
 
     /// The last record to purge, so that at most so many records and bytes remain of those that the snapshot covers.

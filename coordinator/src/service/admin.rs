@@ -1,7 +1,7 @@
 //! Requests of operators, viewers and clients.
 
 use super::node::odd;
-use super::{Caller, Operation, Said, Service, border};
+use super::{Caller, Form, Operation, Said, Service, border};
 use crate::config::Peer;
 use crate::raft::ChangeError;
 use ringfleet_abi::{SessionId, SetId};
@@ -172,12 +172,20 @@ impl Service {
         wait_ms: u32,
         deadline: Instant,
     ) -> Result<Said<AdminAnswer>, Failure> {
-        self.confirm(deadline, "directory").await?;
-        if have_index > 0 && !self.is_younger(have_index, wait_ms).await? {
-            let after_wait = deadline.max(self.deadline(0));
-            self.confirm(after_wait, "directory").await?;
+        if have_index == 0 {
+            self.confirm(deadline, "directory").await?;
+        } else {
+            let end = self.watch_end(wait_ms);
+            self.confirm_watch(have_index, end, deadline, "directory").await?;
+            if self.is_younger(have_index, end).await? {
+                self.await_routes(have_index, end).await?;
+            } else {
+                let after_wait = deadline.max(self.deadline(0));
+                self.confirm(after_wait, "directory").await?;
+            }
         }
-        let said = self.news::<AdminReply, _>(scope, have_index, |index| AdminAnswer::Unchanged { index })?;
+        let said =
+            self.news::<AdminReply, _>(scope, have_index, Form::Released, |index| AdminAnswer::Unchanged { index })?;
         let Said::Shared(answer) = said else { return Ok(said) };
         let Some(answer) = self.views.room_for(&self.env, answer).await else {
             self.metrics.views_delayed.inc();

@@ -19,14 +19,15 @@ mod tables;
 mod topics;
 mod upkeep;
 mod views;
+mod watch;
 
 pub use connectors::Connectors;
 use origin::Operation;
 pub(crate) use placement::Balancing;
 pub use security::Refusals;
 pub use upkeep::Duties;
-use views::News;
 pub use views::Views;
+use views::{Form, News};
 
 use crate::metrics::Metrics;
 use crate::raft::{self, Group, ProposeError, ReadError};
@@ -34,7 +35,7 @@ use crate::steward::Leases;
 use bytes::Bytes;
 use ringfleet_control::codec::is_previous;
 use ringfleet_control::credentials::{Credential, Holder, SecurityVerb};
-use ringfleet_control::limits::{DEADLINE_MS_MAX, WATCH_WAIT_MS_MAX};
+use ringfleet_control::limits::DEADLINE_MS_MAX;
 use ringfleet_control::tenants::{Claims, Scope};
 use ringfleet_control::{
     AdminAnswer, AdminReply, AdminRequest, CodecError, ControlMessage, Failure, MessageKind, NodeAnswer, NodeReply,
@@ -47,6 +48,9 @@ use std::time::Duration;
 
 /// The deadline of a request that names none.
 const DEADLINE_MS_DEFAULT: u32 = 5_000;
+/// How long after its last confirmation a leader appends records without one. The steward confirms more often than that, and a leader
+/// that is cut off stops appending then (C9).
+const IN_TOUCH_MAX: Duration = Duration::from_millis(250);
 
 /// Who asks, as the certificate says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -226,7 +230,23 @@ impl Service {
     /// The outcome of a command. A refusal of the state is a failure of the request.
     async fn propose(&self, command: Command, deadline: Instant) -> Result<Outcome, Failure> {
         let what = command.to_string();
-        match self.group.propose(command, deadline).await {
+        self.outcome(what, self.group.propose(command, deadline).await)
+    }
+
+    /// The same for a command that its sender repeats until it has an outcome. That needs no certain failure, so a leader that has just
+    /// heard from a quorum saves the confirmation.
+    async fn propose_repeatable(&self, command: Command, deadline: Instant) -> Result<Outcome, Failure> {
+        let leadership = self.group.leadership();
+        let is_in_charge = leadership.leads && self.leases.term() == Some(leadership.term);
+        if !is_in_charge || self.env.now() >= self.group.confirmed_at() + IN_TOUCH_MAX {
+            return self.propose(command, deadline).await;
+        }
+        let what = command.to_string();
+        self.outcome(what, self.group.append(command, deadline).await)
+    }
+
+    fn outcome(&self, what: String, proposed: Result<Outcome, ProposeError>) -> Result<Outcome, Failure> {
+        match proposed {
             Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
             Ok(outcome) => Ok(outcome),
             Err(ProposeError::NotLeader) => Err(self.not_leader()),
@@ -242,39 +262,12 @@ impl Service {
         }
     }
 
-    /// Waits for a view younger than `have`, at most `wait_ms`; whether there is one. The caller has confirmed.
-    async fn is_younger(&self, have: u64, wait_ms: u32) -> Result<bool, Failure> {
-        let deadline = self.env.now() + Duration::from_millis(u64::from(wait_ms.min(WATCH_WAIT_MS_MAX)));
-        let mut view_index = self.group.published().watch_view();
-        let mut leadership = self.group.watch_leadership();
-        loop {
-            if *view_index.borrow_and_update() > have {
-                return Ok(true);
-            }
-            // A coordinator that no longer leads may wait for ever for what others decide.
-            if !leadership.borrow_and_update().leads {
-                return Err(self.not_leader());
-            }
-            let change = async {
-                tokio::select! {
-                    biased;
-                    changed = view_index.changed() => changed,
-                    changed = leadership.changed() => changed,
-                }
-            };
-            match self.env.timeout_at(deadline, change).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) => return Err(self.not_leader()),
-                Err(_) => return Ok(false),
-            }
-        }
-    }
-
     /// What brings who has the view of `have_index` up to date; 0: has none. The caller has confirmed.
     fn news<M, A>(
         &self,
         scope: Option<&Scope>,
         have_index: u64,
+        form: Form,
         unchanged: impl FnOnce(u64) -> A,
     ) -> Result<Said<A>, Failure>
     where
@@ -285,7 +278,7 @@ impl Service {
         if have_index > 0 && index <= have_index {
             return Ok(Said::Answer(unchanged(index)));
         }
-        let news = self.views.news::<M>(published, scope, have_index).map_err(|e| too_long(&e))?;
+        let news = self.views.news::<M>(published, scope, have_index, form).map_err(|e| too_long(&e))?;
         self.metrics.view_bytes.inc_by(news.len() as u64);
         Ok(Said::Shared(news))
     }

@@ -1,6 +1,6 @@
 //! Requests of nodes.
 
-use super::{Caller, Said, Service};
+use super::{Caller, Form, Said, Service};
 use crate::own_clock::OwnClock;
 use crate::steward::Grant;
 use ringfleet_abi::mutants::{Mutant, is_on};
@@ -127,7 +127,8 @@ impl Service {
                 if let Some(answer) = self.note_upgraded(caller, incarnation, rules).await? {
                     return Ok(Said::Answer(answer));
                 }
-                let view = self.watch_view(caller, incarnation, have_index, wait_ms).await?;
+                let form = if rules >= Rules::V4 as u16 { Form::MigrationDeltas } else { Form::Released };
+                let view = self.watch_view(caller, incarnation, have_index, wait_ms, form).await?;
                 // After the view was taken: no node may run under a view that is newer than its topics, borders or provenance.
                 let state = self.group.published().state();
                 let topics = have_topics.and_then(|have| state.topic_views(have)).map(NodeAnswer::Topics);
@@ -233,15 +234,22 @@ impl Service {
         incarnation: u64,
         have_index: u64,
         wait_ms: u32,
+        form: Form,
     ) -> Result<Said<NodeAnswer>, Failure> {
-        self.confirm(self.deadline(WATCH_CONFIRM_MS), "watch_view").await?;
+        let (end, deadline) = (self.watch_end(wait_ms), self.deadline(WATCH_CONFIRM_MS));
+        // A node that seems to be fenced is told without delay.
+        if have_index > 0 && self.own(caller, incarnation).is_ok() {
+            self.confirm_watch(have_index, end, deadline, "watch_view").await?;
+        } else {
+            self.confirm(deadline, "watch_view").await?;
+        }
         self.own(caller, incarnation)?;
-        if !self.is_younger(have_index, wait_ms).await? {
+        if !self.is_younger(have_index, end).await? {
             // Nothing came: make sure that nothing could have come.
             self.confirm(self.deadline(WATCH_CONFIRM_MS), "watch_view").await?;
             self.own(caller, incarnation)?;
         }
-        self.news::<NodeReply, _>(None, have_index, |index| NodeAnswer::Unchanged { index })
+        self.news::<NodeReply, _>(None, have_index, form, |index| NodeAnswer::Unchanged { index })
     }
 
     /// The incarnation is alive and is the caller's own (C11).

@@ -49,12 +49,17 @@ impl Service {
         command: PlacementCommand,
         deadline: Instant,
     ) -> Result<Outcome, Failure> {
+        let is_repeated = matches!(command, PlacementCommand::Start { .. } | PlacementCommand::Reported { .. });
         let body = CommandBody::Placement(command);
         let command = match operation {
             Some(operation) => operation.command(body),
             None => Command::plain(body),
         };
-        let outcome = self.propose(command, deadline).await?;
+        let outcome = if is_repeated {
+            self.propose_repeatable(command, deadline).await?
+        } else {
+            self.propose(command, deadline).await?
+        };
         self.leases.balancing.changed.notify_one();
         Ok(outcome)
     }

@@ -48,7 +48,7 @@ impl Service {
                 (state.topic_end(name), state.view_index())
             };
             let left_ms = (until - self.env.now()).as_millis() as u32;
-            if end != Some(offset) || left_ms == 0 || !self.is_younger(index, left_ms).await? {
+            if end != Some(offset) || left_ms == 0 || !self.is_younger(index, self.watch_end(left_ms)).await? {
                 return Ok(());
             }
         }

@@ -6,11 +6,12 @@
 
 use crate::raft::Published;
 use bytes::Bytes;
+use ringfleet_control::change::MigrationChange;
 use ringfleet_control::codec::to_previous;
 use ringfleet_control::tenants::{Scope, TENANTS_MAX};
 use ringfleet_control::{
-    AdminAnswer, AdminReply, CodecError, ControlMessage, Failure, MessageKind, NodeAnswer, NodeReply, NodeView,
-    ViewChange, encode, peek_kind,
+    AdminAnswer, AdminReply, CodecError, ControlMessage, Failure, MessageKind, MigrationView, NodeAnswer, NodeReply,
+    NodeView, ViewChange, encode, peek_kind,
 };
 use ringfleet_env::Env;
 use std::collections::VecDeque;
@@ -23,6 +24,9 @@ const ANSWERS_MAX: usize = 32;
 /// The same for scopes, each with its own directory.
 const SCOPES_MAX: usize = 4 * TENANTS_MAX;
 
+/// Views whose migrations are remembered. Who has an older one is sent all migrations in progress.
+const RECENT_MAX: usize = 32;
+
 /// Long answers to clients and operators that are under way at once; beyond it they wait for each other. When 800 clients fetched the view of a
 /// large cluster at once, a renewal took up to 2.8 s, nearly a lease. With this bound it was 0.6 s (two busy cores, real links).
 const LONG_MAX: usize = 64;
@@ -30,6 +34,18 @@ const LONG_MAX: usize = 64;
 const LONG_BYTES: usize = 64 << 10;
 /// How long it may wait for the others. Afterwards its caller is told to ask again, which it would do by itself soon.
 const LONG_WAIT: Duration = Duration::from_secs(1);
+
+/// The answers that a watcher understands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    /// Those of every release.
+    Released,
+    /// Also [`NodeAnswer::MigrationsChanged`].
+    MigrationDeltas,
+}
+
+/// The kind of message, its form, and the index that is at hand; 0 for whole views.
+type Key = (MessageKind, Form, u64);
 
 /// What somebody misses.
 #[derive(Debug)]
@@ -61,7 +77,7 @@ impl From<News> for AdminReply {
 /// One encoded answer.
 #[derive(Debug)]
 struct Shared {
-    key: (MessageKind, u64),
+    key: Key,
     bytes: Bytes,
     /// The same in the previous control format, once a caller has needed it.
     previous: Option<Bytes>,
@@ -75,12 +91,12 @@ struct Made {
     index: u64,
     /// Of the view.
     digest: u64,
-    /// By the kind of message and the index that is at hand, 0 for whole views; the oldest first.
+    /// The oldest first.
     answers: VecDeque<Shared>,
 }
 
 impl Made {
-    fn find(&self, key: (MessageKind, u64)) -> Option<Bytes> {
+    fn find(&self, key: Key) -> Option<Bytes> {
         self.answers.iter().find(|shared| shared.key == key).map(|shared| shared.bytes.clone())
     }
 }
@@ -89,13 +105,15 @@ impl Made {
 #[derive(Debug)]
 pub struct Views {
     made: Mutex<VecDeque<Made>>,
+    /// The migrations of the last views that were sent, by their index. Locked after `made`.
+    recent: Mutex<VecDeque<(u64, Vec<MigrationView>)>>,
     /// For long answers.
     room: Arc<Semaphore>,
 }
 
 impl Default for Views {
     fn default() -> Self {
-        Self { made: Mutex::default(), room: Arc::new(Semaphore::new(LONG_MAX)) }
+        Self { made: Mutex::default(), recent: Mutex::default(), room: Arc::new(Semaphore::new(LONG_MAX)) }
     }
 }
 
@@ -162,6 +180,7 @@ impl Views {
         published: &Published,
         scope: Option<&Scope>,
         have_index: u64,
+        form: Form,
     ) -> Result<Bytes, CodecError>
     where
         M: ControlMessage + From<News>,
@@ -177,28 +196,52 @@ impl Views {
             if all.len() == SCOPES_MAX {
                 all.pop_front();
             }
+            if scope.is_none() {
+                self.remember(index, state.migration_views());
+            }
             all.push_back(Made { scope: scope.cloned(), index, digest: view().digest(), answers: VecDeque::new() });
             all.len() - 1
         });
         let made = &mut all[at];
-        if let Some(known) = made.find((M::KIND, have_index)) {
+        if let Some(known) = made.find((M::KIND, form, have_index)) {
             return Ok(known);
         }
-        let change = match scope {
+        let mut change = match scope {
             Some(scope) => state.directory_change_in(scope, have_index, made.digest),
             None => state.view_change(have_index, made.digest),
         };
-        let key = (M::KIND, change.as_ref().map_or(0, |change| change.from_index));
+        let key = change.as_ref().map_or((M::KIND, Form::Released, 0), |change| (M::KIND, form, change.from_index));
         if let Some(known) = made.find(key) {
             return Ok(known);
         }
+        let delta = change.as_mut().filter(|_| form == Form::MigrationDeltas).and_then(|it| self.take_delta(it));
         let news = change.map_or_else(|| News::Whole(view()), News::Changed);
         drop(state);
-        let bytes = Bytes::from(encode(&M::from(news))?);
+        let bytes = Bytes::from(match (news, delta) {
+            (News::Changed(change), Some(migrations)) => {
+                encode(&NodeReply::Answer(NodeAnswer::MigrationsChanged { migrations, change }))?
+            }
+            (news, _) => encode(&M::from(news))?,
+        });
         if made.answers.len() == ANSWERS_MAX {
             made.answers.pop_front();
         }
         made.answers.push_back(Shared { key, bytes: bytes.clone(), previous: None });
         Ok(bytes)
+    }
+
+    fn remember(&self, index: u64, migrations: Vec<MigrationView>) {
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        if recent.len() == RECENT_MAX {
+            recent.pop_front();
+        }
+        recent.push_back((index, migrations));
+    }
+
+    /// Takes the migrations out of a change and returns their delta, if those of the older view are remembered.
+    fn take_delta(&self, change: &mut ViewChange) -> Option<MigrationChange> {
+        let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let (_, old) = recent.iter().find(|(index, _)| *index == change.from_index)?;
+        Some(MigrationChange::between(old, &change.migrations.take()?))
     }
 }

@@ -13,6 +13,7 @@ mod linked;
 mod members;
 mod memory;
 mod messages;
+mod moves;
 mod released;
 mod slow_disk;
 mod standing;

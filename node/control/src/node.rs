@@ -406,6 +406,13 @@ wire! {
         Packages(super::packages::PackageViews),
         /// To a report on uploaded types: the package that was wanted, if there is one.
         Package(Option<super::packages::PackageBytes>),
+        /// To a watch of rules 4: [`NodeAnswer::ViewChanged`] without the migrations that did not change.
+        MigrationsChanged {
+            /// What changed in the migrations.
+            migrations: super::change::MigrationChange,
+            /// What else changed.
+            change: ViewChange,
+        },
     }
 }
 

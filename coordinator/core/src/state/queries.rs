@@ -88,6 +88,12 @@ impl ClusterState {
         Some(change)
     }
 
+    /// Whether the view of `from_index` is current except for its migrations, so that it still routes every message.
+    #[must_use]
+    pub fn only_migrations_changed(&self, from_index: u64) -> bool {
+        self.changes.is_only_since(from_index, Part::Migrations)
+    }
+
     /// The directory as a scope sees it.
     #[must_use]
     pub fn directory_in(&self, scope: &Scope) -> NodeView {
