@@ -156,13 +156,16 @@ fn within_limits(planning: Planning<'_>, rules: Rules, mut queue: Vec<Move>) -> 
     let mut running: Vec<[u32; 2]> =
         planning.migrations.active().map(|active| [active.source.node, active.plan.target.node]).collect();
     let count = |moves: &[[u32; 2]], node: &u32| moves.iter().filter(|ends| ends.contains(node)).count();
-    let (mut inventory, earlier) = (Inventory::of(planning), running.len());
+    // One that is preparing may wait long, for a checkpoint or for its code, and must not keep the free slots empty.
+    let ending = planning.migrations.active().filter(|active| active.info.phase != MigrationPhase::Preparing);
+    let ending = Vec::from_iter(ending.map(|active| [active.source.node, active.plan.target.node]));
+    let mut inventory = Inventory::of(planning);
     let batch = if rules >= Rules::V4 { MIGRATION_BATCH_MAX } else { 1 };
     queue.retain(|plan| {
         let limit = if plan.cause == MoveCause::Capacity { NODE_AUTOMATIC_MOVES_MAX } else { NODE_MOVES_MAX };
         let ends = [planning.shards.source_of(plan).node, plan.target.node];
         let starts = running.len() < CLUSTER_MOVES_MAX
-            && ends.iter().all(|node| count(&running[..earlier], node) + batch <= NODE_MOVES_MAX)
+            && ends.iter().all(|node| count(&ending, node) + batch <= NODE_MOVES_MAX)
             && ends.iter().all(|node| count(&running, node) < limit)
             && inventory.admit(plan);
         running.extend(starts.then_some(ends));

@@ -108,18 +108,23 @@ fn a_new_leader_finishes_a_drain_from_a_snapshot_and_the_cordon_outlasts_a_resta
 }
 
 #[test]
-fn a_drain_starts_no_moves_until_there_is_room_for_a_batch() {
-    let mut fleet = Fleet::of(vec![devices(&[2]); 2]);
-    fleet.cluster.plain(CommandBody::SetRules { rules: Rules::V4 });
-    fleet.apply("a", 48, "");
-    fleet.cordon(1, Some(CordonMode::Drain));
-    let mut running = Vec::new();
-    for _ in 0..6 {
-        fleet.lead();
-        running.push(fleet.cluster.state.migration_views().len());
-        (0..3).for_each(|_| fleet.advance(fleet.cluster.state.migration_views()[0]));
-    }
-    assert_eq!(running, [8, 7, 6, 5, 8, 7]);
+fn a_drain_waits_for_room_for_a_batch_but_not_for_moves_that_are_preparing() {
+    let running = |are_prepared: bool| {
+        let mut fleet = Fleet::of(vec![devices(&[2]); 2]);
+        fleet.cluster.plain(CommandBody::SetRules { rules: Rules::V4 });
+        fleet.apply("a", 48, "");
+        fleet.cordon(1, Some(CordonMode::Drain));
+        [(); 6].map(|()| {
+            fleet.lead();
+            let views = fleet.cluster.state.migration_views();
+            views.iter().filter(|view| are_prepared && view.phase == Preparing).for_each(|&view| fleet.advance(view));
+            while fleet.cluster.state.migration_views().len() == views.len() {
+                fleet.advance(fleet.cluster.state.migration_views()[0]);
+            }
+            views.len()
+        })
+    };
+    assert_eq!([true, false].map(running), [[8, 7, 6, 5, 8, 7], [8; 6]]);
 }
 
 #[test]
