@@ -16,7 +16,10 @@ pub use crate::bounded::Bounded;
 pub use crate::code::{push_const, push_message, push_table, push_topic, push_type};
 pub use crate::combine::{can_merge, combiner, push_combiner};
 pub use crate::descriptor::text_hash;
-pub use crate::function::{Device, any_is_wide, call, called, code_of, function_code, hash_with, never, run};
+pub use crate::function::{
+    Device, any_is_wide, call, called, code_of, function_code, hash_with, never, run, run_in, run_inline,
+};
+pub use crate::isa::{Arguments, Avx2, Detect, Isa, Portable, allow_avx2, has_avx2, iterations};
 pub use crate::parallel::{Loop, Reduced, Reducible, Reductions};
 pub use crate::plain::{Align, Aligned, Part, clear_gaps, gaps_are_zero, layout_hash};
 

@@ -27,6 +27,7 @@ use std::marker::PhantomData;
 use ringfleet_ir::Externals;
 
 use crate::fault::Fault;
+use crate::isa::{Detect, Isa, Portable};
 use crate::ops::Fuel;
 use crate::plain::fnv;
 
@@ -58,7 +59,7 @@ impl<T, K, F: FnOnce(&Fuel) -> Result<T, Fault>> Call<T, K, F> {
     /// # Errors
     /// The fault with which a handler would fail.
     pub fn run(self) -> Result<T, Fault> {
-        (self.body)(&Fuel::new())
+        Portable.call(self.body, &Fuel::new())
     }
 }
 
@@ -84,6 +85,8 @@ pub struct FunctionCode {
 pub trait Device: 'static {
     /// The text.
     const CODE: &'static FunctionCode;
+    /// Whether it or a function that it calls is faster with AVX2 and FMA.
+    const GAINS_FROM_VECTORS: bool = any_gains_from_vectors(&[Self::CODE]);
 }
 
 /// The result of calling a free function in a handler: a [`Call`].
@@ -128,11 +131,57 @@ pub fn called<C: DeviceCall<T, K, F>, T, K, F>(call: C) -> Call<T, K, F> {
 #[doc(hidden)]
 #[inline(always)]
 pub fn run<T, K: Device, F: FnOnce(&Fuel) -> Result<T, Fault>>(call: Call<T, K, F>, fuel: &Fuel) -> Result<T, Fault> {
-    let result = (call.body)(fuel);
+    if const { K::GAINS_FROM_VECTORS } { run_in(Detect, call, fuel) } else { run_in(Portable, call, fuel) }
+}
+
+/// For generated code: as [`run`], with the caller's instruction set.
+///
+/// # Errors
+/// The function's faults.
+#[doc(hidden)]
+#[inline(always)]
+pub fn run_in<I: Isa, T, K: Device, F: FnOnce(&Fuel) -> Result<T, Fault>>(
+    isa: I,
+    call: Call<T, K, F>,
+    fuel: &Fuel,
+) -> Result<T, Fault> {
+    left::<T, K>(isa.call(call.body, fuel), fuel)
+}
+
+/// For generated code: a call in a free function. That has one body for all instruction sets, so its callees get the right one only by
+/// becoming part of it. `IS_NUMERIC` says that the caller works on floats.
+///
+/// # Errors
+/// The function's faults.
+#[doc(hidden)]
+#[inline(always)]
+pub fn run_inline<const IS_NUMERIC: bool, T, K: Device, F: FnOnce(&Fuel) -> Result<T, Fault>>(
+    call: Call<T, K, F>,
+    fuel: &Fuel,
+) -> Result<T, Fault> {
+    if const { IS_NUMERIC || K::GAINS_FROM_VECTORS } {
+        left::<T, K>((call.body)(fuel), fuel)
+    } else {
+        run_in(Portable, call, fuel)
+    }
+}
+
+#[inline(always)]
+fn left<T, K: Device>(result: Result<T, Fault>, fuel: &Fuel) -> Result<T, Fault> {
     if result.is_err() {
         fuel.leaving(K::CODE.file);
     }
     result
+}
+
+const fn any_gains_from_vectors(mut calls: &[&FunctionCode]) -> bool {
+    while let [first, rest @ ..] = calls {
+        if ringfleet_ir::is_vector_tree(first.tree) || any_gains_from_vectors(first.calls) {
+            return true;
+        }
+        calls = rest;
+    }
+    false
 }
 
 /// For generated code: the text of the function that `called` would call.

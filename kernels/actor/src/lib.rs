@@ -78,6 +78,7 @@ pub mod event_time;
 pub mod fault;
 pub mod floats;
 pub mod function;
+mod isa;
 #[doc(hidden)]
 #[allow(missing_docs, reason = "internal")]
 pub mod loaded;

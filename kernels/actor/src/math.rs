@@ -61,7 +61,7 @@ pub mod checked {
 
     macro_rules! checked {
         ($ty:ty: $($name:ident($($arg:ident),*)),*) => { $(
-            #[inline]
+            #[inline(always)]
             #[allow(missing_docs, clippy::missing_errors_doc)]
             pub fn $name($($arg: $ty,)* fuel: &Fuel) -> Result<$ty, Fault> {
                 super::Math::$name($($arg,)* fuel)

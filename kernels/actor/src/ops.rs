@@ -80,6 +80,39 @@ impl Fuel {
         (self.file.get(), self.line.get())
     }
 
+    /// For generated code: one iteration less. With `is_counted`, the caller has made sure that it is left.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn burn_counted(&self, is_counted: bool) -> Result<(), Fault> {
+        if !is_counted {
+            return self.burn();
+        }
+        self.left.set(self.left.get().wrapping_sub(1));
+        Ok(())
+    }
+
+    /// For generated code: runs `body` with a copy of the fuel. No store can alias that, so it stays in registers.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn lend<T>(&self, body: impl FnOnce(&Fuel) -> Result<T, Fault>) -> Result<T, Fault> {
+        let copy = Fuel { parallel: self.parallel.clone(), ..Fuel::with(self.left()) };
+        let result = body(&copy);
+        self.left.set(copy.left());
+        self.parallel.set(copy.parallel.get());
+        if result.is_err() {
+            self.fail_as(&copy);
+        }
+        result
+    }
+
+    /// For generated code: whether so many iterations are left.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline(always)]
+    pub fn has(&self, iterations: usize) -> bool {
+        iterations <= self.left.get() as usize
+    }
+
     /// One iteration less.
     ///
     /// # Errors

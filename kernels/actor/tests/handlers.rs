@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 #![allow(missing_docs)]
 
+mod copies;
 mod tables;
 
 use ringfleet_abi::Draws;

@@ -135,6 +135,12 @@ pub const fn is_wide_tree(bytes: &[u8]) -> bool {
     matches!(bytes, [1, ..])
 }
 
+/// Whether the tree in these bytes has [`raw::Program::gains_from_vectors`] set.
+#[must_use]
+pub const fn is_vector_tree(bytes: &[u8]) -> bool {
+    matches!(bytes, [_, 1, ..])
+}
+
 /// The source files of a type, in the order in which fault sites number them: that of the handlers, then the others by name.
 pub fn source_files<'a>(handlers: &'a str, others: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     let others: std::collections::BTreeSet<_> = others.into_iter().filter(|file| *file != handlers).collect();

@@ -13,6 +13,8 @@ use crate::ty::{Float, Int};
 pub struct Program {
     /// Whether only a wide type can run it. It comes first, for [`crate::is_wide_tree`].
     pub is_wide: bool,
+    /// Whether its native code is faster with AVX2 and FMA. It comes second, for [`crate::is_vector_tree`].
+    pub gains_from_vectors: bool,
     /// Handlers and helpers, in the order of the text. Of a free function: itself, and behind it functions of `math`; whoever calls it takes the
     /// first.
     pub functions: Vec<Function>,

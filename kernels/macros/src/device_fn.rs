@@ -13,6 +13,7 @@ use crate::lower::Known;
 use crate::native::{self, Native};
 use crate::paths::actor_crate;
 use crate::tree::{self, Tree};
+use crate::vectors::Plan;
 use crate::{handlers, math, text};
 
 /// `#[device_fn]`
@@ -46,7 +47,7 @@ pub fn device_fn(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let krate = actor_crate();
     let tree = tree::tree(&krate, &program)?;
     let text_hash = if tree.math { text_hash ^ math::hash()? } else { text_hash };
-    let native = Native::new(krate.clone());
+    let native = Native::new(krate.clone(), Plan::new());
     Ok(program.functions.iter().map(|function| emit(&native, &item, function, &tree, text_hash)).collect())
 }
 

@@ -15,7 +15,7 @@ use crate::paths::actor_crate;
 use crate::structs::type_name;
 use crate::tree::{self, Tree};
 use crate::types::{self, Place};
-use crate::{calls, math, text};
+use crate::{calls, math, text, vectors};
 
 /// `#[handlers]`
 pub fn handlers(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
@@ -323,7 +323,7 @@ fn check_kinds(program: &Program) -> Result<()> {
 }
 
 fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text_hash: u64) -> TokenStream {
-    let native = Native::new(krate.clone());
+    let native = Native::new(krate.clone(), vectors::plan(&program.functions));
     let fuel = native.fuel();
     let functions = program.functions.iter().map(|function| native.function(function));
     let consts = &program.consts;
@@ -334,7 +334,7 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
         ["__state", "__incoming", "__ctx", "__body", "__outcome"].map(|name| Ident::new(name, Span::mixed_site()));
     let probe = quote!(#krate::__private::Probe);
     let arms = handled.iter().map(|(name, message)| {
-        let krate = native.krate_at(message.span());
+        let (krate, isa) = (native.krate_at(message.span()), native.isa_argument(name));
         quote! {
             #probe::<#message>::KIND => #probe::<#message>::with_message(
                 #[inline(always)]
@@ -342,7 +342,7 @@ fn emit(krate: &TokenStream, actor: &Ident, program: &Program, tree: &Tree, text
                 #incoming,
                 #ctx,
                 #[inline(always)]
-                |#body, #ctx| #probe::<#actor>::with_state(#state, |#state| #state.#name(#body, #ctx, &#fuel)),
+                |#body, #ctx| #probe::<#actor>::with_state(#state, |#state| #state.#name(#body, #ctx, &#fuel #isa)),
             ),
         }
     });

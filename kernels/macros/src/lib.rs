@@ -17,6 +17,7 @@
 //! | `floats` | the conversions of narrow floats, likewise |
 //! | `calls` | the call graph, which has no cycles |
 //! | `races` | the proof that the iterations of a parallel loop are independent |
+//! | `vectors` | which functions get a second copy for AVX2 |
 //! | `native` | the backend for CPU devices |
 //! | `tree` | the backend for everything else: names resolved, as bytes |
 //! | `structs`, `fields` | `#[message]`, `#[plain]`, `#[actor]`: layout and padding |
@@ -56,6 +57,7 @@ mod summary;
 mod text;
 mod tree;
 mod types;
+mod vectors;
 
 /// Makes a struct a message: plain data of at most 512 bytes. With `#[message(bulk)]` it may have 66,048, for wide actor types.
 ///

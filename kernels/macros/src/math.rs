@@ -7,6 +7,7 @@ use syn::{Ident, ItemImpl, Result};
 use crate::ir::Program;
 use crate::native::Native;
 use crate::paths::actor_crate;
+use crate::vectors::Plan;
 use crate::{calls, handlers, text};
 
 /// What handlers may call, with the number of arguments.
@@ -30,11 +31,16 @@ pub fn hash() -> Result<u64> {
     Ok(text::hash(syn::parse_str::<TokenStream>(TEXT)?))
 }
 
+/// The functions in `f32` arithmetic are short, and a loop that calls one is vectorised only if it is inlined.
+fn inlining(name: &Ident) -> TokenStream {
+    if name == "exp_f32" || name == "ln_f32" { quote!(#[inline(always)]) } else { quote!(#[inline]) }
+}
+
 /// The native functions, for the crate of actors.
 pub fn native() -> Result<TokenStream> {
-    let native = Native::new(actor_crate());
+    let native = Native::new(actor_crate(), Plan::new());
     let program = program()?;
-    let functions = program.functions.iter().map(|function| native.function(function));
+    let functions = program.functions.iter().map(|function| native.function_with(function, inlining(&function.name)));
     Ok(quote! {
         struct Math;
         #[allow(

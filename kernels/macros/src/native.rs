@@ -4,7 +4,7 @@
 //! become calls of `ringfleet_actor::ops` that record their line if they fail, followed by `?`. Sub-expressions keep the order in which Rust evaluates them; the
 //! value of an assignment comes before its place, as in Rust.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
@@ -13,7 +13,9 @@ use ringfleet_ir::{bounded, ctx};
 
 use crate::ir::{AssignOp, Block, CheckedOp, Expr, ExprKind, Function, Let, Over, Param, Receiver, Role, Stmt};
 use crate::tree::{is_constant, line};
+use crate::vectors::{Facts, Plan};
 
+mod copies;
 mod parallel;
 
 /// Emits functions of one actor.
@@ -23,6 +25,30 @@ pub struct Native {
     fuel: Ident,
     /// Whether a parameter of the current function is named like a constant.
     shadows_constants: Cell<bool>,
+    plan: Plan,
+    /// The hidden parameter of a function with two copies.
+    isa: Ident,
+    within: RefCell<Within>,
+}
+
+/// Where the expression that is being emitted stands.
+#[derive(Clone, Default)]
+struct Within {
+    function: Kind,
+    /// In a loop, or in a function that a loop calls.
+    is_repeated: bool,
+    /// The condition under which the fuel of all loops has been checked on entry.
+    counted: Option<TokenStream>,
+}
+
+#[derive(Clone, Copy, Default)]
+enum Kind {
+    #[default]
+    OneCopy,
+    TwoCopies,
+    Free {
+        is_numeric: bool,
+    },
 }
 
 #[derive(Clone, Copy)]
@@ -32,8 +58,9 @@ enum Access {
 }
 
 impl Native {
-    pub fn new(krate: TokenStream) -> Self {
-        Self { krate, fuel: Ident::new("__fuel", Span::mixed_site()), shadows_constants: Cell::new(false) }
+    pub fn new(krate: TokenStream, plan: Plan) -> Self {
+        let [fuel, isa] = ["__fuel", "__isa"].map(|name| Ident::new(name, Span::mixed_site()));
+        Self { krate, fuel, shadows_constants: Cell::new(false), plan, isa, within: RefCell::default() }
     }
 
     pub fn krate(&self) -> &TokenStream {
@@ -54,26 +81,23 @@ impl Native {
     }
 
     pub fn function(&self, function: &Function) -> TokenStream {
+        match self.plan.get(&function.name) {
+            Some(copies) => self.two_copies(function, copies),
+            None => self.function_with(function, quote!(#[inline])),
+        }
+    }
+
+    /// A function with one copy, and this attribute for inlining.
+    pub fn function_with(&self, function: &Function, inline: TokenStream) -> TokenStream {
         let Self { krate, fuel, .. } = self;
         let Function { name, attrs, .. } = function;
-        let (self_token, self_mut) = (&function.self_token, &function.self_mut);
-        let receiver = match function.receiver {
-            Receiver::None => None,
-            Receiver::Shared => Some(quote!(&#self_token,)),
-            Receiver::Mut => Some(quote!(&mut #self_token,)),
-            Receiver::Value => Some(quote!(#self_mut #self_token,)),
-        };
+        let (receiver, allow) = (receiver(function, function.self_mut), allowance(function));
         let (params, gives) = (params(function), gives(function));
         let body = self.function_body(function);
-        // A handler's signature is not the user's choice: what it does not use is no mistake.
-        let allow = match function.role {
-            Role::Handler(_) => Some(quote!(#[allow(unused_variables)])),
-            Role::Helper => None,
-        };
         quote! {
             #(#attrs)*
             #allow
-            #[inline]
+            #inline
             fn #name(#receiver #(#params,)* #fuel: &#krate::Fuel) -> ::core::result::Result<#gives, #krate::Fault> {
                 let _ = #fuel;
                 let __value: #gives = #body;
@@ -86,15 +110,20 @@ impl Native {
     pub fn free(&self, function: &Function, code: &Ident) -> TokenStream {
         let Self { krate, fuel, .. } = self;
         let gives = gives(function);
-        let body = self.function_body(function);
+        let facts = Facts::of(function);
+        let within = Within { function: Kind::Free { is_numeric: facts.is_numeric() }, ..Within::default() };
+        let body = self.inside(within, || self.function_body(function));
+        let body = quote! {
+            let _ = #fuel;
+            let __value: #gives = #body;
+            ::core::result::Result::Ok(__value)
+        };
+        let body = if facts.has_parallel_loop { self.choosing(function, &body) } else { body };
         quote! {
             #krate::__private::call(
                 #code,
-                move |#fuel: &#krate::Fuel| -> ::core::result::Result<#gives, #krate::Fault> {
-                    let _ = #fuel;
-                    let __value: #gives = #body;
-                    ::core::result::Result::Ok(__value)
-                },
+                #[inline(always)]
+                move |#fuel: &#krate::Fuel| -> ::core::result::Result<#gives, #krate::Fault> { #body },
             )
         }
     }
@@ -103,6 +132,13 @@ impl Native {
         let shadows = |param: &Param| matches!(&param.pat, syn::Pat::Ident(name) if is_constant(&name.ident));
         self.shadows_constants.set(function.params.iter().any(shadows));
         self.block(&function.body)
+    }
+
+    fn inside(&self, within: Within, emit: impl FnOnce() -> TokenStream) -> TokenStream {
+        let outer = self.within.replace(within);
+        let tokens = emit();
+        self.within.replace(outer);
+        tokens
     }
 
     fn block(&self, block: &Block) -> TokenStream {
@@ -119,9 +155,13 @@ impl Native {
     /// The body of a loop: every iteration burns fuel first.
     fn body(&self, block: &Block, span: Span) -> TokenStream {
         let fuel = &self.fuel;
-        let burn = self.tried(quote!(#fuel.burn()), span);
-        let stmts = block.stmts.iter().map(|stmt| self.stmt(stmt));
-        quote!({ #burn; #(#stmts)* })
+        let within = Within { is_repeated: true, ..self.within.borrow().clone() };
+        let burn = match &within.counted {
+            Some(is_counted) => self.tried(quote!(#fuel.burn_counted(#is_counted)), span),
+            None => self.tried(quote!(#fuel.burn()), span),
+        };
+        let stmts = self.inside(within, || block.stmts.iter().map(|stmt| self.stmt(stmt)).collect());
+        quote!({ #burn; #stmts })
     }
 
     fn stmt(&self, stmt: &Stmt) -> TokenStream {
@@ -226,22 +266,18 @@ impl Native {
                 quote_spanned!(span=> #function(#(#args),*))
             }
             ExprKind::Helper { on, name, args } => {
-                let (args, fuel) = (self.values(args), &self.fuel);
+                let (args, fuel, isa) = (self.values(args), &self.fuel, self.isa_argument(name));
                 let receiver =
                     on.as_ref().map_or_else(|| quote_spanned!(span=> Self::), |on| quote_spanned!(span=> #on.));
-                quote_spanned!(span=> #receiver #name(#(#args,)* #fuel)?)
+                quote_spanned!(span=> #receiver #name(#(#args,)* #fuel #isa)?)
             }
-            ExprKind::Free { path, args } => {
-                let (krate, fuel) = (&self.krate, &self.fuel);
-                let called = free_call(krate, path, &self.values(args), span);
-                quote_spanned!(span=> #krate::__private::run(#called, #fuel)?)
-            }
+            ExprKind::Free { path, args } => self.run(free_call(&self.krate, path, &self.values(args), span), span),
             ExprKind::Summary { name, args, .. } => {
-                let (krate, fuel, rest) = (&self.krate, &self.fuel, self.values(&args[1..]));
+                let (krate, rest) = (&self.krate, self.values(&args[1..]));
                 // Without `&mut`, so that the arguments may read the state.
                 let ExprKind::Ref { mutable, value } = &args[0].kind else { unreachable!("it is a reference") };
                 let receiver = self.place(value, if *mutable { Access::Mut } else { Access::Shared });
-                quote_spanned!(span=> #krate::__private::run(#krate::__private::called(#receiver.#name(#(#rest),*)), #fuel)?)
+                self.run(quote_spanned!(span=> #krate::__private::called(#receiver.#name(#(#rest),*))), span)
             }
             ExprKind::Math { module, name, args } => {
                 let (krate, args, fuel) = (&self.krate, self.values(args), &self.fuel);
@@ -489,6 +525,22 @@ impl Native {
         };
         quote_spanned!(span=> { let __value = #value; let __place = &mut #place; #update })
     }
+}
+
+/// The parameter `self`, with its comma.
+fn receiver(function: &Function, self_mut: Option<syn::Token![mut]>) -> Option<TokenStream> {
+    let self_token = &function.self_token;
+    match function.receiver {
+        Receiver::None => None,
+        Receiver::Shared => Some(quote!(&#self_token,)),
+        Receiver::Mut => Some(quote!(&mut #self_token,)),
+        Receiver::Value => Some(quote!(#self_mut #self_token,)),
+    }
+}
+
+/// A handler's signature is not the user's choice: what it does not use is no mistake.
+fn allowance(function: &Function) -> Option<TokenStream> {
+    matches!(function.role, Role::Handler(_)).then(|| quote!(#[allow(unused_variables)]))
 }
 
 /// The parameters of a function but `self`.

@@ -13,6 +13,7 @@ use syn::{Error, Lit, Member, Pat, Path, Result, Type};
 
 use crate::ir::{self, AssignOp, Block, CheckedOp, Expr, ExprKind, Function, Over, Program, Receiver, Role, Stmt};
 use crate::native::{actor_function, free_call};
+use crate::vectors::Facts;
 use crate::{calls, floats, math, races, types};
 
 /// The tree as bytes, and the statements that fill the list beside it.
@@ -43,7 +44,9 @@ pub fn tree(krate: &TokenStream, program: &Program) -> Result<Tree> {
     };
     let functions: Vec<Ident> = program.functions.iter().map(|function| function.name.clone()).collect();
     let is_wide = program.functions.iter().any(|function| function.width.is_wide);
-    let mut tree = raw::Program { is_wide, functions: Vec::new() };
+    // A free function with a parallel loop chooses its copy itself.
+    let gains_from_vectors = program.functions.iter().map(Facts::of).any(|it| it.gains() && !it.has_parallel_loop);
+    let mut tree = raw::Program { is_wide, gains_from_vectors, functions: Vec::new() };
     for function in &program.functions {
         let mut reader = Reader::new(&mut names, &functions);
         tree.functions.push(reader.function(function)?);

@@ -19,7 +19,7 @@ macro_rules! state {
     )* };
 }
 
-state!(Stencil Offset Window Dot Reduce2 Philox Exp Serial);
+state!(Stencil Offset Free Window Dot Reduce2 Philox Exp Fused Serial);
 
 #[handlers]
 impl Stencil {
@@ -36,6 +36,20 @@ impl Offset {
         for i in par(0..m.n as usize) {
             self.v[i] += self.w[i + m.k as usize] * self.t;
         }
+    }
+}
+
+#[device_fn]
+fn accumulate(to: &mut [f32; 4096], from: &[f32; 4096], m: &Go, factor: f32) {
+    for i in par(0..m.n as usize) {
+        to[i] += from[i + m.k as usize] * factor;
+    }
+}
+
+#[handlers]
+impl Free {
+    fn on_go(&mut self, m: &Go, _ctx: &mut Ctx) {
+        accumulate(&mut self.v, &self.w, m, self.t);
     }
 }
 
@@ -90,6 +104,21 @@ impl Exp {
     }
 }
 
+#[device_fn]
+fn fused(a: f32, b: f32) -> f32 {
+    (a * b).floor().mul_add(a, b)
+}
+
+/// A serial loop, whose `mul_add` is in another function.
+#[handlers]
+impl Fused {
+    fn on_go(&mut self, _m: &Go, _ctx: &mut Ctx) {
+        for i in 0..4096 {
+            self.v[i] = fused(self.w[i], 0.3);
+        }
+    }
+}
+
 /// The negative control: each iteration needs the one before.
 #[handlers]
 impl Serial {
@@ -101,5 +130,5 @@ impl Serial {
 }
 
 pub fn all() -> Vec<&'static ringfleet_actor::TypeDescriptor> {
-    types![Stencil, Offset, Window, Dot, Reduce2, Philox, Exp, Serial]
+    types![Stencil, Offset, Free, Window, Dot, Reduce2, Philox, Exp, Fused, Serial]
 }

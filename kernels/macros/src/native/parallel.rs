@@ -4,7 +4,7 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote_spanned};
 use ringfleet_ir::parallel::DIMENSIONS_MAX;
 
-use super::{Native, label_of};
+use super::{Native, Within, label_of};
 use crate::ir::Parallel;
 
 impl Native {
@@ -18,7 +18,9 @@ impl Native {
         let ranges = unused.clone().map(|_| quote_spanned!(span=> (0, 1))).chain(ranges);
         let names = unused.map(|_| None).chain(looping.variables.iter().map(Option::as_ref));
         let names = names.map(|name| name.map_or_else(|| quote_spanned!(span=> _), ToTokens::to_token_stream));
-        let mut body = self.block(&looping.body);
+        // Each iteration has its own fuel.
+        let within = Within { is_repeated: true, counted: None, ..self.within.borrow().clone() };
+        let mut body = self.inside(within, || self.block(&looping.body));
         if looping.continues {
             let label = label_of(&looping.label);
             body = quote_spanned!(span=> #label for _ in 0..1 #body);
