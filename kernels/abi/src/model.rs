@@ -1,4 +1,4 @@
-//! Models that handlers score with: their encoding, its validation, and the CPU's scorer.
+//! Models that handlers score with: their encoding, its validation, and the portable scorer.
 //!
 //! A model is a list of little-endian 32-bit words. `kernels/ir/src/cuda/model.cuh` scores it on a GPU with the same `f32` operations in
 //! the same order, so the results have the same bits.
@@ -30,7 +30,7 @@
 mod outputs;
 mod signature;
 
-pub use self::outputs::{outputs, scores};
+pub use self::outputs::{outputs, part, scores, scores_with};
 pub use self::signature::{signature, signature_of};
 
 /// The first word: `RFM1`.
@@ -84,7 +84,8 @@ pub const TANH: u32 = 4;
 /// `exp(x)` divided by its sum over all outputs. Only [`SEVERAL`] has it.
 pub const SOFTMAX: u32 = 5;
 
-const CHILD_MASK: u32 = (1 << FEATURE_SHIFT) - 1;
+/// The bits of a link's child.
+pub const CHILD_MASK: u32 = (1 << FEATURE_SHIFT) - 1;
 
 /// Checks that [`score`] reads nothing outside `words` and the features, and takes the steps that the header says.
 ///
@@ -120,15 +121,26 @@ pub fn steps(words: &[u32]) -> Option<u32> {
 /// It may if [`check`] has not accepted the model for this many features, or if it has several [`outputs()`].
 #[must_use]
 pub fn score(words: &[u32], features: &[f32]) -> f32 {
+    score_with(words, features, |forest, base| forest.sum(base, features))
+}
+
+/// As [`score`], with another way to add the leaves of trees to their base. It is compiled for the instruction set of its caller.
+///
+/// # Panics
+/// As there.
+#[must_use]
+#[inline(always)]
+pub fn score_with(words: &[u32], features: &[f32], sum: impl FnOnce(&Forest<'_>, f32) -> f32) -> f32 {
     let (&[_, kind, _, _, activation, base, scale, count], body) = words.split_first_chunk().expect("a checked model");
     let base = f32::from_bits(base);
     let margin = match kind {
-        TREES => Forest::split(body, count as usize).expect("a checked model").sum(base, features),
+        TREES => sum(&Forest::split(body, count as usize).expect("a checked model"), base),
         _ => base + network(body, count, features),
     };
     canonical(activate(activation, f32::from_bits(scale) * margin))
 }
 
+#[inline]
 fn canonical(score: f32) -> f32 {
     if score.is_nan() { f32::from_bits(0x7fc0_0000) } else { score }
 }
@@ -137,14 +149,27 @@ fn ensure(holds: bool, problem: &'static str) -> Result<(), &'static str> {
     if holds { Ok(()) } else { Err(problem) }
 }
 
-struct Forest<'a> {
-    groups: &'a [u32],
-    nodes: &'a [[u32; 2]],
-    values: &'a [u32],
+/// The trees of a model.
+#[derive(Debug)]
+pub struct Forest<'a> {
+    /// Each group's steps, with [`HAS_CATEGORIES`].
+    pub groups: &'a [u32],
+    /// Each node's threshold and link.
+    pub nodes: &'a [[u32; 2]],
+    /// Each node's value as a leaf.
+    pub values: &'a [u32],
     sets: &'a [u32],
 }
 
 impl<'a> Forest<'a> {
+    /// Those of a checked model, if it is of the kind [`TREES`].
+    #[must_use]
+    pub fn of(words: &'a [u32]) -> Option<Self> {
+        let (&[_, kind, .., count], body) = words.split_first_chunk::<HEADER_WORDS>()?;
+        if kind == TREES { Self::split(body, count as usize) } else { None }
+    }
+
+    #[inline]
     fn split(body: &'a [u32], count: usize) -> Option<Self> {
         let (&[node_count, _], rest) = body.split_first_chunk()?;
         let (groups, rest) = rest.split_at_checked(count.next_multiple_of(2))?;
@@ -175,22 +200,27 @@ impl<'a> Forest<'a> {
         rest.get(..words as usize)
     }
 
-    fn sum(&self, base: f32, features: &[f32]) -> f32 {
-        let mut sum = base;
-        for (index, &group) in self.groups.iter().enumerate() {
-            let mut at: [usize; GROUP] = core::array::from_fn(|tree| index * GROUP + tree);
-            if group & HAS_CATEGORIES == 0 {
-                for _ in 0..group {
-                    at.iter_mut().for_each(|at| *at = threshold_step(self.nodes[*at], features));
-                }
-            } else {
-                for _ in 0..group & !HAS_CATEGORIES {
-                    at.iter_mut().for_each(|at| *at = self.step(self.nodes[*at], features));
-                }
+    /// Adds the leaves of all trees to `base`, in order.
+    #[must_use]
+    pub fn sum(&self, base: f32, features: &[f32]) -> f32 {
+        let add = |sum, (index, &steps)| self.add_leaves(sum, roots(index), steps, features);
+        self.groups.iter().enumerate().fold(base, add)
+    }
+
+    /// Takes `steps` from each of these nodes, and adds the values there to `sum`. The steps may have [`HAS_CATEGORIES`].
+    #[must_use]
+    #[inline(always)]
+    pub fn add_leaves(&self, sum: f32, mut at: [usize; GROUP], steps: u32, features: &[f32]) -> f32 {
+        if steps & HAS_CATEGORIES == 0 {
+            for _ in 0..steps {
+                at.iter_mut().for_each(|at| *at = threshold_step(self.nodes[*at], features));
             }
-            sum = at.iter().fold(sum, |sum, &leaf| sum + f32::from_bits(self.values[leaf]));
+        } else {
+            for _ in 0..steps & !HAS_CATEGORIES {
+                at.iter_mut().for_each(|at| *at = self.step(self.nodes[*at], features));
+            }
         }
-        sum
+        at.iter().fold(sum, |sum, &leaf| sum + f32::from_bits(self.values[leaf]))
     }
 
     #[inline(always)]
@@ -211,8 +241,17 @@ impl<'a> Forest<'a> {
     }
 }
 
+/// The roots of a group's trees.
+#[must_use]
 #[inline(always)]
-fn feature_of(link: u32) -> usize {
+pub fn roots(group: usize) -> [usize; GROUP] {
+    core::array::from_fn(|tree| group * GROUP + tree)
+}
+
+/// The feature that a link tests.
+#[must_use]
+#[inline(always)]
+pub fn feature_of(link: u32) -> usize {
     (link >> FEATURE_SHIFT) as usize % FEATURES_MAX
 }
 
@@ -232,6 +271,7 @@ struct Layer<'a> {
 
 impl<'a> Layer<'a> {
     /// The first layer, and the words after it.
+    #[inline]
     fn split(words: &'a [u32]) -> Option<(Self, &'a [u32])> {
         let (&[inputs, outputs, activation, _], rest) = words.split_first_chunk()?;
         let (inputs, outputs) = (inputs as usize, outputs as usize);
@@ -239,6 +279,7 @@ impl<'a> Layer<'a> {
         Some((Self { inputs, outputs, activation, rows: rows.as_chunks().0 }, rest))
     }
 
+    #[inline(always)]
     fn apply(&self, inputs: &[f32], outputs: &mut [f32; WIDTH_MAX]) {
         for (rows, outputs) in self.rows.chunks_exact(self.inputs + 1).zip(outputs.as_chunks_mut::<BLOCK>().0) {
             let mut sums = rows[0].map(f32::from_bits);
@@ -265,6 +306,7 @@ fn check_layers(mut words: &[u32], count: u32, features: usize) -> Result<u64, &
     Ok(steps)
 }
 
+#[inline(always)]
 fn network(mut words: &[u32], count: u32, features: &[f32]) -> f32 {
     let (mut inputs, mut outputs) = (&mut [0.0; WIDTH_MAX], &mut [0.0; WIDTH_MAX]);
     for index in 0..count {
@@ -287,6 +329,7 @@ fn activate(activation: u32, x: f32) -> f32 {
 }
 
 /// Range reduction by ln 2 and a Taylor polynomial, with a relative error below 3e-7. Arguments count as at least -87 and at most 88.
+#[inline]
 fn exp(x: f32) -> f32 {
     // Adding this rounds to an integer, which is then in the low bits.
     const ROUNDER: f32 = 12_582_912.0;

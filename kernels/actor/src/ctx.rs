@@ -280,7 +280,7 @@ impl<'a> Ctx<'a> {
     /// 131,072 steps together. Both fail the actor.
     #[inline]
     pub fn score<const N: usize>(&self, model: Model<N>, features: &[f32; N]) -> Result<f32, Fault> {
-        Ok(model::score(self.model_words(model, 1)?, features))
+        Ok(self.model_data(model, 1)?.score(features))
     }
 
     /// As [`Ctx::score`], for a model with several outputs.
@@ -294,24 +294,25 @@ impl<'a> Ctx<'a> {
         features: &[f32; N],
     ) -> Result<[f32; K], Fault> {
         let mut scores = [0.0; K];
-        model::scores(self.model_words(model, K)?, features, &mut scores);
+        self.model_data(model, K)?.scores(features, &mut scores);
         Ok(scores)
     }
 
     /// Counts the model's steps.
     #[inline]
-    fn model_words(&self, model: impl AnyTable, outputs: usize) -> Result<&[u32], Fault> {
-        self.words_of(TableData::find(self.tables, model), outputs)
+    fn model_data(&self, model: impl AnyTable, outputs: usize) -> Result<&TableData, Fault> {
+        self.charge_model(TableData::find(self.tables, model), outputs)
     }
 
-    /// For loaded code: the words of a model that is about to give so many scores.
+    /// For loaded code: counts the steps of a model that is about to give so many scores.
     #[doc(hidden)]
     #[inline]
-    pub fn words_of(&self, model: Option<&'a TableData>, outputs: usize) -> Result<&'a [u32], Fault> {
-        let words = model.map_or(&[][..], |data| bytemuck::cast_slice(data.bytes()));
+    pub fn charge_model(&self, model: Option<&'a TableData>, outputs: usize) -> Result<&'a TableData, Fault> {
+        let model = model.ok_or(Fault::OutOfBounds)?;
+        let words = model.words();
         let steps = model::steps(words).filter(|_| model::outputs(words) <= outputs).ok_or(Fault::OutOfBounds)?;
         self.model_steps.set(self.model_steps.get().saturating_add(steps));
-        if self.model_steps.get() > model::STEPS_MAX { Err(Fault::OutOfFuel) } else { Ok(words) }
+        if self.model_steps.get() > model::STEPS_MAX { Err(Fault::OutOfFuel) } else { Ok(model) }
     }
 
     /// Fails the actor with an application-defined code. Inside a handler, the call returns from the handler at once.

@@ -90,6 +90,7 @@ mod parallel;
 pub mod plain;
 pub mod random;
 pub mod reduction;
+mod scorer;
 pub mod sends;
 pub mod table;
 pub mod testing;

@@ -36,7 +36,7 @@ mod models;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ptr::NonNull;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::model;
@@ -45,6 +45,7 @@ use self::models::Features;
 pub use self::models::{Category, MultiModel};
 use crate::bounded::Bounded;
 use crate::plain::{FieldDescriptor, FieldType, Plain, fnv, layout_hash};
+use crate::scorer::Scorer;
 
 /// The most bytes of a row.
 pub const ROW_BYTES_MAX: usize = 32 << 10;
@@ -343,6 +344,8 @@ pub struct TableData {
     /// Borrowed from `_owner`.
     bytes: NonNull<[u8]>,
     _owner: Arc<dyn AsRef<[u8]> + Send + Sync>,
+    /// Of a model.
+    scorer: Arc<OnceLock<Scorer>>,
 }
 
 // SAFETY: the pointer stands for a shared borrow of an owner that is `Send` and `Sync`.
@@ -383,6 +386,10 @@ impl TableData {
             Err(format!("{} bytes are not a whole number of rows of {row_bytes} bytes", bytes.len()))
         };
         checked.map_err(|problem| InvalidTable { table: table.name, problem })?;
+        if table.features.is_some() {
+            // Here, so that no worker waits for it.
+            data.scorer();
+        }
         Ok(data)
     }
 
@@ -393,7 +400,7 @@ impl TableData {
     #[doc(hidden)]
     #[must_use]
     pub unsafe fn validated(table: &TableDescriptor, version: u32, owner: Arc<dyn AsRef<[u8]> + Send + Sync>) -> Self {
-        Self { key: table.key, version, bytes: NonNull::from((*owner).as_ref()), _owner: owner }
+        Self { key: table.key, version, bytes: NonNull::from((*owner).as_ref()), _owner: owner, scorer: Arc::default() }
     }
 
     /// Validates a copy of the bytes.
@@ -431,6 +438,36 @@ impl TableData {
     pub fn bytes(&self) -> &[u8] {
         // SAFETY: this value keeps the owner at its address, and never borrows it mutably.
         unsafe { self.bytes.as_ref() }
+    }
+
+    /// What [`Ctx::score`](crate::Ctx::score) gives with this model.
+    ///
+    /// # Panics
+    /// It may unless this is a model of so many features and one output.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn score(&self, features: &[f32]) -> f32 {
+        self.scorer().score(0, self.words(), features)
+    }
+
+    /// What [`Ctx::scores`](crate::Ctx::scores) gives with this model.
+    ///
+    /// # Panics
+    /// It may unless this is a model of so many features, whose outputs fit into `scores`.
+    #[doc(hidden)]
+    pub fn scores(&self, features: &[f32], scores: &mut [f32]) {
+        let scorer = self.scorer();
+        model::scores_with(self.words(), scores, |output, words| scorer.score(output, words, features));
+    }
+
+    fn scorer(&self) -> &Scorer {
+        self.scorer.get_or_init(|| Scorer::new(self.words()))
+    }
+
+    /// The words of a model.
+    #[inline]
+    pub(crate) fn words(&self) -> &[u32] {
+        bytemuck::cast_slice(self.bytes())
     }
 
     #[inline]

@@ -6,7 +6,6 @@
 use std::ptr;
 use std::slice::{from_raw_parts, from_raw_parts_mut};
 
-use ringfleet_abi::model;
 use ringfleet_actor::loaded::{Outgoing, Sending};
 use ringfleet_actor::{Combiner, Ctx, Fault, TableDescriptor};
 use ringfleet_ir::fault::OUT_OF_BOUNDS;
@@ -261,8 +260,8 @@ pub(crate) extern "C" fn row(env: &mut Env<'_, '_>, it: &Table, index: usize) ->
 pub(crate) unsafe extern "C" fn score(env: &mut Env<'_, '_>, it: &Table, features: *const f32, scores: *mut u8) -> u64 {
     let count = it.bytes / 4;
     let table = it.descriptor.as_ref().filter(|table| table.features() == Some(count) && table.outputs() == it.outputs);
-    let words = match env.ctx.words_of(table.and_then(|table| env.ctx.table_data(table)), it.outputs) {
-        Ok(words) => words,
+    let model = match env.ctx.charge_model(table.and_then(|table| env.ctx.table_data(table)), it.outputs) {
+        Ok(model) => model,
         Err(fault) => return fault.code().into(),
     };
     let copied;
@@ -282,7 +281,7 @@ pub(crate) unsafe extern "C" fn score(env: &mut Env<'_, '_>, it: &Table, feature
         many.resize(it.outputs, 0.0);
         &mut many
     };
-    model::scores(words, features, outputs);
+    model.scores(features, outputs);
     // SAFETY: the result has a float for each output.
     unsafe { ptr::copy_nonoverlapping(outputs.as_ptr().cast(), scores, 4 * it.outputs) };
     0

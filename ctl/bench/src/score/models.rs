@@ -4,12 +4,13 @@ use std::array::from_fn;
 use std::path::Path;
 
 use ringfleet_abi::hash::mix64;
+use ringfleet_actor::{AnyTable, TableData};
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::Env;
 use ringfleet_tables::{Activation, ImportedModel, ModelOptions, import_model};
 use serde_json::{Value, json};
 
-use super::actors::{FEATURES, Weights, fresh};
+use super::actors::{FEATURES, MODEL, Weights, fresh};
 use super::report::Measured;
 use super::{ScoreArgs, failed};
 
@@ -41,8 +42,10 @@ impl Models {
         let trees = import_model(document.as_bytes(), FEATURES, &ModelOptions::default()).map_err(failed)?;
         let row = |key: u32| fresh(key.into()).run().expect("it has no fault").features;
         let rows: Vec<_> = (0..args.accounts.clamp(ROWS.0, ROWS.1)).map(row).collect();
+        // As a node holds it.
+        let model = TableData::copy_of(&MODEL.descriptor(), 1, trees.bytes()).map_err(failed)?;
         let started = env.now();
-        let mut scores: Vec<f32> = rows.iter().map(|row| trees.score(row)).collect();
+        let mut scores: Vec<f32> = rows.iter().map(|row| model.score(row)).collect();
         let scorer = Measured::new(rows.len() as u64, env.now() - started);
         if let Some(folder) = &args.save {
             save(folder, "model.json", document.as_bytes())?;

@@ -17,14 +17,22 @@ pub fn outputs(words: &[u32]) -> usize {
 /// # Panics
 /// It may if [`check`](super::check) has not accepted the model for this many features, or if `scores` is too short.
 pub fn scores(words: &[u32], features: &[f32], scores: &mut [f32]) {
+    scores_with(words, scores, |_, part| score(part, features));
+}
+
+/// As [`scores`]. `score` gets the position and the model of each output.
+///
+/// # Panics
+/// As there.
+pub fn scores_with(words: &[u32], scores: &mut [f32], score: impl Fn(usize, &[u32]) -> f32) {
     let (scores, rest) = scores.split_at_mut(outputs(words));
     rest.fill(0.0);
     if words[1] != SEVERAL {
-        scores[0] = score(words, features);
+        scores[0] = score(0, words);
         return;
     }
     for (at, output) in scores.iter_mut().enumerate() {
-        *output = score(part(words, at).expect("a checked model"), features);
+        *output = score(at, part(words, at).expect("a checked model"));
     }
     if words[4] == SOFTMAX {
         let most = scores.iter().fold(scores[0], |most, &it| if it > most { it } else { most });
@@ -34,7 +42,13 @@ pub fn scores(words: &[u32], features: &[f32], scores: &mut [f32]) {
     }
 }
 
-fn part(words: &[u32], at: usize) -> Option<&[u32]> {
+/// The model of one output. That of a model with only one is the model itself.
+#[must_use]
+#[inline]
+pub fn part(words: &[u32], at: usize) -> Option<&[u32]> {
+    if words.get(1) != Some(&SEVERAL) {
+        return Some(words);
+    }
     let &[start, end] = words.get(HEADER_WORDS + at..)?.first_chunk()?;
     words.get(start as usize..end as usize).filter(|_| start.is_multiple_of(4))
 }
