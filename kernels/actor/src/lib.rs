@@ -78,6 +78,7 @@ pub mod event_time;
 pub mod fault;
 pub mod floats;
 pub mod function;
+mod isa;
 #[doc(hidden)]
 #[allow(missing_docs, reason = "internal")]
 pub mod loaded;
@@ -89,6 +90,7 @@ mod parallel;
 pub mod plain;
 pub mod random;
 pub mod reduction;
+mod scorer;
 pub mod sends;
 pub mod table;
 pub mod testing;
