@@ -52,7 +52,7 @@ Enqueue(s) ==
     /\ rows' = IF s \in joined THEN Append(rows, [s |-> s, n |-> made[s] + 1]) ELSE rows
     /\ UNCHANGED <<acked, sent, maybe, attempt, joined, owes, rowsGone, rowsSent, receiver, data, answers, faults>>
 
-\* The run that empties a channel may join it.
+\* A run may join the trunk. The messages that the code moves there with it are enqueued afterwards here.
 SendRun(s) ==
     /\ s \notin joined \cup owes /\ sent[s] < made[s]
     /\ \E joins \in BOOLEAN :

@@ -30,6 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ use ringfleet_proto::wire::failed_tells::FailedTells;
 use ringfleet_proto::wire::key_texts::Response as KeyResponse;
 use ringfleet_proto::wire::producers::Response as ProducerResponse;
 use ringfleet_proto::wire::streams::{FAULT_NOT_ALLOWED, Response, STREAMS_SINCE, unpack};
-use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, decode_at};
+use ringfleet_proto::wire::{Frame, PROTOCOL_MIN, TRUNKS_SINCE, decode_at};
 use ringfleet_proto::{Now, Outbound, OutboundConfig, OutboundEvent, Source};
 use ringfleet_runs::{MIXED_SHARDS_MIN, Meter};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -639,6 +640,10 @@ impl Driver {
                 peer.redial_after = REDIAL_FIRST;
                 self.outbound.peer_up(now, incarnation, version);
                 self.streams.link(incarnation, Some(version));
+                let has_old_node = self.peers.values().any(|peer| peer.is_up && peer.version < TRUNKS_SINCE);
+                if self.shared.has_old_node.swap(has_old_node, Ordering::Relaxed) != has_old_node {
+                    self.shared.lock().sets = self.shared.routes(&self.shared.directory());
+                }
             }
             Input::Down { incarnation, link, reason } => self.handle_down(now, incarnation, link, &reason),
             Input::Frame { incarnation, link, frame } => {

@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
@@ -155,6 +155,8 @@ pub(crate) struct Shared {
     pub(crate) session: SessionId,
     pub(crate) window: u64,
     trunk_shards_min: u16,
+    /// Whether it is connected to a node whose version has no trunks.
+    pub(crate) has_old_node: AtomicBool,
     pub(crate) coordinators: Coordinators,
     /// The latest timestamp that it has heard, or given to a traced message.
     pub(crate) clock: HlcClock,
@@ -242,6 +244,7 @@ impl Session {
             session,
             window: window as u64,
             trunk_shards_min: dialler.trunk_shards_min,
+            has_old_node: AtomicBool::new(false),
             coordinators: coordinators.clone(),
             clock: HlcClock::default(),
             trace_one_in: AtomicU32::new(0),
@@ -550,6 +553,8 @@ impl Shared {
     pub(crate) fn routes(&self, directory: &Directory) -> IdMap<u16, SetRoute> {
         let route = |set: &SetView| {
             let is_mixed = set.shards >= self.trunk_shards_min() && set.durability != Durability::Journal;
+            // Relaxed: it is only a hint.
+            let is_mixed = is_mixed && !self.has_old_node.load(Ordering::Relaxed);
             (set.set, SetRoute { keys: set.keys.into(), shards: set.shards, is_mixed })
         };
         directory.sets.iter().map(route).collect()

@@ -100,11 +100,17 @@ pub(crate) struct SlotLayout {
 }
 
 impl SlotLayout {
-    /// The layout for states of this many bytes.
+    #[cfg(test)]
     pub(crate) fn new(state_bytes: usize) -> Self {
+        Self::for_shards(state_bytes, u64::MAX)
+    }
+
+    /// The layout for states of this many bytes. Small shards get small blocks, so that their actors share pages.
+    pub(crate) fn for_shards(state_bytes: usize, keys_per_shard: u64) -> Self {
         let stride = state_bytes.next_multiple_of(STATE_ALIGN);
         let per_slot = stride + size_of::<Header>() + size_of::<Keep>();
-        let shift = (BLOCK_BYTES / per_slot).max(1).ilog2();
+        let shift =
+            (BLOCK_BYTES / per_slot).max(1).ilog2().min(u64::BITS - keys_per_shard.saturating_sub(1).leading_zeros());
         let slots = 1usize << shift;
         let keeps_at = slots * size_of::<Header>();
         let states_at = (keeps_at + slots * size_of::<Keep>()).next_multiple_of(ENVELOPE_BYTES);

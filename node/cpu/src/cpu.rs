@@ -1,14 +1,11 @@
 //! The CPU device: a thread per worker, a task per worker, or workers stepped by hand. The same workers, the same loop.
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::io;
 use std::sync::{Arc, mpsc};
-use std::task::{Poll, Waker};
+use std::task::Waker;
 use std::time::Duration;
-use std::{hint, io};
 
-use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::limits::{MESSAGE_SLOTS_MAX, RING_SLOTS_MIN};
 use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{Control, Envelope, SetId, Status, WorkerCounters, WorkerIndex};
@@ -23,11 +20,12 @@ use crate::config::{ConfigError, CpuDeviceConfig};
 use crate::device::{Device, Full};
 use crate::image::Images;
 use crate::memory::HeapRing;
-use crate::parker::{Parker, publish_fence};
+use crate::parker::Parker;
 use crate::port::{Bundles, Port, WorkerEnds};
+use crate::running::{Running, Threaded};
 use crate::sync::thread::{Builder, JoinHandle};
-use crate::sync::{AtomicBool, AtomicU64, Ordering, thread, thread_waker};
-use crate::worker::{DevicePage, Intake, Packer, Round, Worker, WorkerPage, WorkerRings, phase};
+use crate::sync::{AtomicBool, AtomicU64, Ordering, thread};
+use crate::worker::{DevicePage, Intake, Packer, Round, Worker, WorkerPage, WorkerRings};
 
 /// A device cannot be made.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +44,8 @@ pub enum StartError {
 pub struct CpuDevice {
     port: Port,
     threads: Vec<JoinHandle<()>>,
+    /// The workers that have them.
+    threaded: Vec<Arc<Threaded>>,
     tasks: Vec<TaskHandle>,
 }
 
@@ -62,11 +62,13 @@ impl CpuDevice {
     ) -> Result<Self, StartError> {
         let (port, workers) = build(config, types, clock.clone())?;
         // From here on, dropping the device ends the threads that have started.
-        let mut device = Self { port, threads: Vec::new(), tasks: Vec::new() };
+        let mut device = Self { port, threads: Vec::new(), threaded: Vec::new(), tasks: Vec::new() };
         for worker in workers {
             let name = format!("ringfleet-w{}", worker.index());
             let running = Running::new(worker, device.port.page().clone(), clock.clone(), config.spin_ns);
-            device.threads.push(Builder::new().name(name).spawn(move || running.run_in_thread())?);
+            let threaded = Arc::new(Threaded::new(running));
+            device.threaded.push(threaded.clone());
+            device.threads.push(Builder::new().name(name).spawn(move || threaded.run())?);
         }
         Ok(device)
     }
@@ -87,7 +89,7 @@ impl CpuDevice {
             env.spawn("device worker", running.run_in_task(env.clone())).abort_on_drop()
         };
         let tasks = workers.into_iter().map(start).collect();
-        Ok(Self { port, threads: Vec::new(), tasks })
+        Ok(Self { port, threads: Vec::new(), threaded: Vec::new(), tasks })
     }
 
     /// The same workers without threads: see [`SteppedDevice`].
@@ -101,6 +103,13 @@ impl CpuDevice {
     ) -> Result<SteppedDevice, StartError> {
         let (port, workers) = build(config, types, clock)?;
         Ok(SteppedDevice { port, workers })
+    }
+}
+
+impl CpuDevice {
+    fn push_and_run(&mut self, queue: &mut Queue) -> usize {
+        let threaded = if queue.len() <= BORROWED_MESSAGES_MAX { &self.threaded[..] } else { &[] };
+        self.port.push_queue(queue, |worker| threaded.get(worker).is_some_and(|it| it.borrow_for_round()))
     }
 }
 
@@ -154,6 +163,10 @@ pub struct SteppedDevice {
 }
 
 impl SteppedDevice {
+    fn push_and_run(&mut self, queue: &mut Queue) -> usize {
+        self.port.push_queue(queue, |_| false)
+    }
+
     /// Lets one worker do one round; says whether it did anything.
     ///
     /// # Panics
@@ -190,7 +203,7 @@ macro_rules! through_the_port {
             }
 
             fn push_queue(&mut self, queue: &mut Queue) -> usize {
-                self.port.push_queue(queue)
+                self.push_and_run(queue)
             }
 
             fn poll_sorted(&mut self, envelopes: &mut [Envelope], bundles: &mut Vec<Bundle>) -> usize {
@@ -327,122 +340,8 @@ fn build(
     Ok((port, made))
 }
 
+/// For no more messages than these does the driver run a sleeping worker's round itself.
+const BORROWED_MESSAGES_MAX: usize = 64;
 /// How often, and after which pauses, a device that is dropped looks whether its threads have ended: for a second.
 const DROP_LOOKS_MAX: usize = 5_000;
 const DROP_LOOK: Duration = Duration::from_micros(200);
-/// The longest sleep: the parking clock stands still in a suspended machine, the device's does not.
-const PARK_NS_MAX: u64 = 100_000_000;
-/// How long a worker waits for room in a ring before it looks again, first and at most.
-const BLOCKED_NS_MIN: u64 = 20_000;
-const BLOCKED_NS_MAX: u64 = 1_000_000;
-/// Looks at the inputs between two looks at the clock while spinning.
-const LOOKS_PER_SPIN: usize = 32;
-
-/// When a worker's loop is to be called again.
-enum Next {
-    Now,
-    /// When woken, or after so many ns. The worker has announced that it sleeps and has looked at its inputs since.
-    Asleep(u64),
-    Ended,
-}
-
-/// A worker with its loop, as a function that says when to be called again.
-struct Running {
-    worker: Worker,
-    page: Arc<DevicePage>,
-    clock: Arc<dyn Clock>,
-    spin_ns: u64,
-    idle_since_ns: Option<u64>,
-    blocked_ns: u64,
-}
-
-impl Running {
-    fn new(worker: Worker, page: Arc<DevicePage>, clock: Arc<dyn Clock>, spin_ns: u64) -> Self {
-        Self { worker, page, clock, spin_ns, idle_since_ns: None, blocked_ns: BLOCKED_NS_MIN }
-    }
-
-    fn parker(&self) -> &Parker {
-        &self.page.workers[self.worker.index() as usize].parker
-    }
-
-    fn run_in_thread(mut self) {
-        self.parker().settle(&thread_waker());
-        loop {
-            match self.guarded_step() {
-                Next::Now => {}
-                Next::Asleep(limit_ns) => {
-                    thread::park_timeout(Duration::from_nanos(limit_ns));
-                    self.parker().stay_up();
-                }
-                Next::Ended => return,
-            }
-        }
-    }
-
-    async fn run_in_task(mut self, env: Env) {
-        let mut timer = env.timer(env.now());
-        poll_fn(|cx| {
-            self.parker().settle(cx.waker());
-            self.parker().stay_up();
-            match self.guarded_step() {
-                Next::Ended => return Poll::Ready(()),
-                Next::Now => cx.waker().wake_by_ref(),
-                Next::Asleep(limit_ns) => {
-                    timer.as_mut().reset(env.now() + Duration::from_nanos(limit_ns));
-                    if timer.as_mut().poll(cx).is_ready() {
-                        cx.waker().wake_by_ref();
-                    }
-                }
-            }
-            Poll::Pending
-        })
-        .await;
-    }
-
-    /// A panic ends the worker and is reported by `poll_status`.
-    fn guarded_step(&mut self) -> Next {
-        let stepped = catch_unwind(AssertUnwindSafe(|| self.step()));
-        stepped.unwrap_or_else(|_| {
-            self.page.workers[self.worker.index() as usize].phase.store(phase::LOST, Ordering::Release);
-            publish_fence();
-            self.page.driver.wake();
-            Next::Ended
-        })
-    }
-
-    fn step(&mut self) -> Next {
-        let limit_ns = match self.worker.round() {
-            Round::Ended => return Next::Ended,
-            Round::Worked => {
-                self.idle_since_ns = None;
-                self.blocked_ns = BLOCKED_NS_MIN;
-                return Next::Now;
-            }
-            Round::Blocked => {
-                // Whoever makes room does not wake us, so the wait is short, and grows while nothing moves.
-                let limit_ns = self.blocked_ns;
-                self.blocked_ns = Backoff::new(BLOCKED_NS_MIN, BLOCKED_NS_MAX).after(self.blocked_ns);
-                limit_ns
-            }
-            Round::Idle { until_ns } => {
-                let now_ns = self.clock.monotonic_ns();
-                if now_ns.saturating_sub(*self.idle_since_ns.get_or_insert(now_ns)) < self.spin_ns {
-                    for _ in 0..LOOKS_PER_SPIN {
-                        if self.worker.has_news() {
-                            break;
-                        }
-                        hint::spin_loop();
-                    }
-                    return Next::Now;
-                }
-                until_ns.saturating_sub(now_ns).min(PARK_NS_MAX)
-            }
-        };
-        self.parker().lie_down();
-        if self.worker.has_news() {
-            self.parker().stay_up();
-            return Next::Now;
-        }
-        Next::Asleep(limit_ns)
-    }
-}

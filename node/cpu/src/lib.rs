@@ -24,6 +24,7 @@
 //! | `outbound` | a ring to somewhere with its order-keeping spill |
 //! | `sets`, `shard`, `table`, `arena` | where a message's actor lies |
 //! | `timers` | the bounded wheel |
+//! | `running` | a worker's loop, and how the driver borrows a worker that sleeps |
 //! | `parker` | how an idle worker sleeps and no wake-up is lost |
 //!
 //! Deliberately absent: any wait without a bound, locks on the path of a message, allocation per message, access from outside to an actor's
@@ -39,6 +40,7 @@ mod overflow;
 mod packages;
 mod parker;
 mod port;
+mod running;
 mod sets;
 mod shard;
 mod table;

@@ -175,9 +175,10 @@ impl Port {
         taken
     }
 
-    pub(crate) fn push_queue(&mut self, queue: &mut Queue) -> usize {
+    /// `run` is offered each worker that has got something, and says whether it need not be woken.
+    pub(crate) fn push_queue(&mut self, queue: &mut Queue, run: impl Fn(usize) -> bool) -> usize {
         let taken = queue.feed(|part| self.push_part(part));
-        self.publish_ingress();
+        self.publish_and_run(|ends| ends.ingress.publish(), run);
         taken
     }
 
@@ -642,6 +643,10 @@ impl Port {
 
     /// Publishes to every worker and wakes those that got something.
     fn publish_and_wake(&mut self, publish: impl Fn(&mut WorkerEnds) -> bool) {
+        self.publish_and_run(publish, |_| false);
+    }
+
+    fn publish_and_run(&mut self, publish: impl Fn(&mut WorkerEnds) -> bool, run: impl Fn(usize) -> bool) {
         let workers = &self.page.workers;
         let mut any = false;
         for (ends, told) in self.ends.iter_mut().zip(&mut self.told) {
@@ -650,8 +655,8 @@ impl Port {
         }
         if any {
             publish_fence();
-            for (worker, told) in workers.iter().zip(&self.told) {
-                if *told {
+            for (at, (worker, told)) in workers.iter().zip(&self.told).enumerate() {
+                if *told && worker.parker.is_asleep() && !run(at) {
                     worker.parker.wake();
                 }
             }

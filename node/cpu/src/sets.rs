@@ -169,6 +169,8 @@ pub(crate) struct SetTable {
     max_sends: u32,
     /// The shards of the largest set.
     pub(crate) shards_most: usize,
+    /// Whether a set has wide actors.
+    pub(crate) has_wide: bool,
     /// Entries of the next route table.
     pending: Vec<(ShardId, RouteTarget)>,
 }
@@ -247,9 +249,10 @@ impl SetTable {
             }
             return;
         }
-        let layout = SlotLayout::new(new.ty.map_or(0, |ty| ty.state_bytes));
+        let map = ShardMap::new(new.keys, new.shards);
+        let layout = SlotLayout::for_shards(new.ty.map_or(0, |ty| ty.state_bytes), map.keys_per_shard());
         self.entries[at] = Some(Box::new(SetEntry {
-            map: ShardMap::new(new.keys, new.shards),
+            map,
             ty: new.ty,
             code: None,
             combiners: new.ty.map(|ty| crate::worker::combiners_of(&ActorType::Linked(ty))).unwrap_or_default(),
@@ -280,7 +283,7 @@ impl SetTable {
         let Some(entry) = self.get_mut(set.0) else { return };
         let ty = code.descriptor();
         if entry.resident == 0 {
-            entry.arena = SlotArena::new(SlotLayout::new(ty.state_bytes));
+            entry.arena = SlotArena::new(SlotLayout::for_shards(ty.state_bytes, entry.map.keys_per_shard()));
         }
         let fits = entry.resident == 0 || entry.ty.is_some_and(|old| old.state_bytes == ty.state_bytes);
         assert!(fits, "C8: the port lets no resident actor change its layout");
@@ -342,6 +345,8 @@ impl SetTable {
 
     fn index(&mut self) {
         self.shards_most = self.entries.iter().flatten().map(|entry| entry.routes.len()).max().unwrap_or(0);
+        let mut types = self.entries.iter().flatten().filter_map(|entry| entry.ty);
+        self.has_wide = types.any(|ty| ty.width != ringfleet_actor::Width::Lane);
         // A handling that fails sends nothing but its escalation.
         let sends = |entry: &SetEntry| Some(entry.ty?.max_sends.max(u32::from(entry.restart.parent != 0)));
         self.max_sends = self.entries.iter().flatten().filter_map(|entry| sends(entry)).max().unwrap_or(0);

@@ -21,6 +21,11 @@ impl ShardMap {
         self.0.shards()
     }
 
+    /// The most keys that one shard has.
+    pub fn keys_per_shard(&self) -> u64 {
+        if self.is_hashed() { u64::MAX } else { self.0.keys().keys_per_shard(self.shards()) }
+    }
+
     /// Whether actors are found through tables.
     #[inline]
     pub fn is_hashed(&self) -> bool {

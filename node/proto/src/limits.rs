@@ -90,7 +90,7 @@ pub const BACKOFF_MS_FIRST: u64 = 5;
 /// The longest pause after `Busy`.
 pub const BACKOFF_MS_MAX: u64 = 250;
 
-/// A channel joins its trunk with a run that is shorter than this. Longer runs cost less by themselves.
+/// A channel that is given runs of this length joins no trunk: they cost less by themselves.
 pub(crate) const TRUNK_RUN_MAX: usize = 128;
 /// A channel that has left its trunk stays out for this long; each further time in a row, twice as long.
 pub(crate) const TRUNK_REST_MS_FIRST: u64 = 100;
@@ -102,6 +102,8 @@ pub(crate) const TRUNK_LAG_MS: u64 = 20;
 pub(crate) const TRUNK_LAG_ROWS: u64 = 8 << 10;
 /// The same for any number of messages.
 pub(crate) const TRUNK_LAG_MS_MAX: u64 = 250;
+/// A link waits for a crowded worker until other workers have been idle for about this long, a third of the time or more.
+pub(crate) const TRUNK_STARVED_MS: u64 = 30;
 /// A trunk ends when nothing has come in it for this long.
 pub(crate) const TRUNK_IDLE_MS: u64 = 10_000;
 

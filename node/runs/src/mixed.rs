@@ -67,7 +67,7 @@ impl Run {
         self.with_columns(bytes, rows.len())
     }
 
-    /// One run for each shard. `None` if the set lacks a key, or there are fewer than `mean_run_min` messages for each of its shards.
+    /// One run for each shard, all in one buffer. `None` if the set lacks a key, or there are fewer than `mean_run_min` messages for each of its shards.
     #[must_use]
     pub fn by_shard(&self, sharding: Sharding, mean_run_min: usize) -> Option<Vec<(ShardIndex, Self)>> {
         if self.len() < mean_run_min * usize::from(sharding.shards()) {

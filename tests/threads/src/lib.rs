@@ -44,6 +44,8 @@ mod parker;
 mod pass;
 #[path = "../../../node/cpu/src/port.rs"]
 mod port;
+#[path = "../../../node/cpu/src/running.rs"]
+mod running;
 #[path = "../../../node/cpu/src/sets.rs"]
 mod sets;
 #[path = "../../../node/cpu/src/shard.rs"]

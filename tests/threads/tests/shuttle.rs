@@ -7,10 +7,18 @@ use ringfleet_thread_tests::shuttle::{device, hub, pump, quiet_hub, schedules, u
 mod devices {
     use super::{device, schedules};
 
-    /// Fails where a worker does not look again before it sleeps (`has_news` in `node/cpu/src/cpu.rs`).
+    /// Fails where a worker does not look again before it sleeps (`has_news` in `node/cpu/src/running.rs`).
     #[test]
     fn what_a_device_is_told_is_handled_once_and_nobody_sleeps_over_it() {
         schedules(1000, device::questions_are_answered);
+    }
+
+    #[test]
+    fn a_worker_that_its_driver_borrows_sleeps_over_nothing() {
+        use std::sync::atomic::{AtomicU64, Ordering};
+        static BORROWED: AtomicU64 = AtomicU64::new(0);
+        schedules(40, || device::workers_are_borrowed(&BORROWED));
+        assert!(BORROWED.load(Ordering::Relaxed) > 40, "{BORROWED:?} rounds were borrowed");
     }
 
     #[test]

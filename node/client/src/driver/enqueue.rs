@@ -93,8 +93,8 @@ impl Driver {
             rest.expand(&mut envelopes);
             return self.enqueue_plain(&envelopes, stamp);
         };
+        runs.first().into_iter().for_each(|(_, run)| self.buffers.watch(run.buffer()));
         for (index, run) in runs {
-            self.buffers.watch(run.buffer());
             self.enqueue_run(ShardId::new(set, index), run, stamp);
         }
     }

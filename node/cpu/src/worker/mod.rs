@@ -219,7 +219,9 @@ pub(crate) struct Worker {
     ended: bool,
     /// Something happened that the counters page does not show yet.
     counters_changed: bool,
+    /// When the last round began, and when the last that did something ended.
     last_round_ns: u64,
+    published_ns: u64,
     /// Rounds begun.
     rounds: u64,
     /// How long the spill has been too full for any input and has not moved.
@@ -462,6 +464,7 @@ impl Worker {
             ended: false,
             counters_changed: true,
             last_round_ns: now_ns,
+            published_ns: now_ns,
             rounds: 0,
             stalled_ns: 0,
             crowded_ns: 0,

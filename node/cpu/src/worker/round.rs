@@ -237,6 +237,7 @@ impl Worker {
         self.counters_changed = true;
         let counters = &mut self.core.out.counters;
         let now_ns = self.clock.monotonic_ns();
+        self.published_ns = now_ns;
         if taken > 0 {
             counters.batches += 1;
             counters.batch_sizes[(taken.ilog2() as usize).min(BATCH_BUCKETS - 1)] += 1;
@@ -326,7 +327,21 @@ impl Worker {
         self.page.workers[self.core.index as usize].flushed.store(oldest, Ordering::Release);
     }
 
-    fn resting(&self) -> Round {
+    /// How long the last round that published has taken.
+    pub(crate) fn round_ns(&self) -> u64 {
+        self.published_ns.saturating_sub(self.last_round_ns)
+    }
+
+    /// Whether its next round has nothing but its ingress, and runs only the handlers of lane actors, which have little fuel.
+    pub(crate) fn has_only_short_work(&mut self) -> bool {
+        let ingress = self.inputs.len() - 1;
+        !self.core.sets.has_wide
+            && self.control.poll() == 0
+            && self.inputs[..ingress].iter_mut().all(|input| input.poll() == 0)
+    }
+
+    /// What it waits for if it has nothing to do.
+    pub(crate) fn resting(&self) -> Round {
         let out = &self.core.out;
         let is_spilling = out.lanes.iter().any(|lane| lane.is_spilling());
         if is_spilling || self.quota(From::Clients) == 0 || out.recorder.is_behind() || self.lull.is_some() {

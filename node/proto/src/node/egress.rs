@@ -48,8 +48,8 @@ impl NodeProto {
             && let Some(SetEntry { keys, shards, .. }) = self.residence.set(set)
             && let Some(runs) = rest.by_shard(Sharding::new(keys, shards), SHARD_RUN_MIN)
         {
+            runs.first().into_iter().for_each(|(_, run)| self.buffers.watch_run(run));
             for (index, run) in runs {
-                self.buffers.watch_run(&run);
                 self.egress_or_expand(device, Some(Destination::Shard(ShardId::new(set, index))), run);
             }
             return;

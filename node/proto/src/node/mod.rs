@@ -550,7 +550,8 @@ impl NodeProto {
         let idle = self.links.get(link).is_none_or(|link| !link.is_holding());
         let is_awaited = || self.links.get(link).is_some_and(|link| self.backlog.awaits(now, link.peer.source()));
         let has_room = || self.residence.has_room(now.mono_ns, self.config.pending_worker_max);
-        idle && !self.is_fenced(now) && (has_room() || is_awaited())
+        let has_crowded = || self.links.get(link).is_some_and(|link| self.has_crowded(now, link.peer.source()));
+        idle && !self.is_fenced(now) && (has_room() && !has_crowded() || is_awaited())
     }
 
     // ---- time and effects ----

@@ -100,6 +100,8 @@ pub(super) struct Channel {
     /// Whether the current [`super::Appender`] has added to it.
     pub is_unbooked: bool,
     pub joined: Option<Joined>,
+    /// Whether the last run that it was given was long.
+    pub has_long_runs: bool,
     /// Whether it has left a trunk with sent rows, which nothing may acknowledge to it.
     pub must_resend: bool,
     /// Until when it joins no trunk, and how long that rest is.
@@ -132,6 +134,7 @@ impl Channel {
             given_up: false,
             is_unbooked: false,
             joined: None,
+            has_long_runs: false,
             must_resend: false,
             rests_until_ns: 0,
             rest_ms: 0,

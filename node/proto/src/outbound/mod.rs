@@ -52,7 +52,7 @@ use ringfleet_runs::{Run, is_simple};
 use self::channel::{Channel, Gate};
 use self::peers::Peers;
 use self::trunk::{TRUNK_SLOT, Trunks};
-use crate::limits::GENERATION_MAX;
+use crate::limits::{GENERATION_MAX, TRUNK_RUN_MAX};
 use crate::now::Now;
 use crate::peer::Source;
 use crate::table::ShardTable;
@@ -230,7 +230,8 @@ impl Outbound {
         if let Some(joined) = self.channels[slot as usize].joined {
             return Ok(self.push_run_to_trunk(joined.trunk, shard, run));
         }
-        let queue = &mut self.channels[slot as usize].unacked;
+        let Channel { unacked: queue, has_long_runs, .. } = &mut self.channels[slot as usize];
+        *has_long_runs = run.len() >= TRUNK_RUN_MAX;
         let index = queue.len();
         queue.push_run(run);
         self.appended(slot, index);
@@ -305,9 +306,8 @@ impl Outbound {
                     break;
                 }
                 let has_company = sent > 0 || !self.peers.of(peer).ready.is_empty();
-                if has_company && self.may_join(&self.channels[slot as usize], peer, count) {
+                if has_company && self.may_join(&self.channels[slot as usize], peer) && self.join(slot, peer) {
                     writer.join();
-                    self.join(slot, peer);
                 }
                 sent += count;
                 self.transit_changed(slot, before);

@@ -1,6 +1,6 @@
 //! The sending end of trunks: one queue for the messages to all shards of a set that a peer has (C3, C9).
 //!
-//! A channel *joins* with a run that empties it. Its further messages are rows of the trunk, which is numbered, kept and acknowledged as a
+//! A channel *joins* with one of its runs. Its further messages are rows of the trunk, which is numbered, kept and acknowledged as a
 //! whole. A row has no sequence number of its channel: both ends count. Whatever needs a channel's own state makes it `leave` first.
 //! `specs/Trunk.tla` is the model, and `node::trunks` the other end.
 //!
@@ -15,11 +15,10 @@ use std::collections::VecDeque;
 use std::iter::repeat_n;
 
 use ringfleet_abi::{Envelope, Epoch, Incarnation, SetId, ShardId, ShardIndex};
-use ringfleet_runs::{Groups, MIXED_SHARDS_MIN, Queue, Run, Sharding};
+use ringfleet_runs::{Groups, MIXED_SHARDS_MIN, Part, Queue, Run, Sharding, is_simple};
 
 use super::channel::{Channel, Joined};
 use super::{Outbound, OutboundEvent};
-use crate::limits::TRUNK_RUN_MAX;
 use crate::map::IdMap;
 use crate::peer::Source;
 use crate::wire::{DeliverWriter, RunHeader, TRUNK, TRUNKS_SINCE};
@@ -271,21 +270,31 @@ impl Outbound {
         }
     }
 
-    /// Whether a channel that has just sent a run of `count` slots to this peer should join its trunk.
+    /// Whether a channel that has just sent a run to this peer should join its trunk.
     #[inline]
-    pub(super) fn may_join(&self, channel: &Channel, peer: u32, count: usize) -> bool {
+    pub(super) fn may_join(&self, channel: &Channel, peer: u32) -> bool {
         let link = self.peers.of(peer);
-        count < TRUNK_RUN_MAX
+        !channel.has_long_runs
             && self.trunks.set(channel.shard.set).is_some_and(|set| set.sharding.shards() >= self.trunks.shards_min)
-            && channel.sent_through == channel.end()
             && channel.rests_until_ns <= self.now.mono_ns
             && link.version >= TRUNKS_SINCE
             && Source::Node(link.incarnation) != self.source
             && self.routes.of(channel.shard).is_some_and(|route| !route.journaled)
     }
 
-    pub(super) fn join(&mut self, slot: u32, peer: u32) {
+    /// Its unsent messages move to the trunk. Returns false if one of them is not simple.
+    pub(super) fn join(&mut self, slot: u32, peer: u32) -> bool {
         let (channel, trunks) = (&mut self.channels[slot as usize], &mut self.trunks);
+        let unsent = (channel.sent_through + 1 - channel.base) as usize..channel.len();
+        // After a rewind, some may have been executed, which a trunk cannot say of an unsent row.
+        if channel.maybe_through > channel.sent_through {
+            return false;
+        }
+        let is_plain = |part: Part<'_>| !matches!(part, Part::Plain(slots) if !slots.iter().all(is_simple));
+        if !channel.unacked.parts(unsent.clone()).all(is_plain) {
+            channel.rest(self.now.mono_ns);
+            return false;
+        }
         let at = trunks.find(peer, channel.shard.set).unwrap_or_else(|| {
             let at = trunks.all.iter().position(|trunk| trunk.to.is_none()).unwrap_or(trunks.all.len());
             trunks.all.resize_with(trunks.all.len().max(at + 1), Trunk::default);
@@ -295,8 +304,17 @@ impl Outbound {
         });
         let tally = trunks.tally_mut(channel.shard);
         (tally.end, tally.trunk) = (tally.left + channel.len() as u64, at as u32 + 1);
-        channel.joined = Some(Joined { trunk: at as u32, end: tally.end });
+        channel.joined = Some(Joined { trunk: at as u32, end: tally.end - unsent.len() as u64 });
         trunks.joined += 1;
+        if !unsent.is_empty() {
+            let trunk = &mut trunks.all[at];
+            channel.unacked.parts(unsent.clone()).for_each(|part| trunk.rows.push_part(part));
+            trunk.shards.extend(repeat_n(channel.shard.index.0, unsent.len()));
+            channel.unacked.truncate(unsent.start);
+            self.removed(slot, unsent.len() as u64);
+            self.trunk_grew(at as u32, unsent.len());
+        }
+        true
     }
 
     /// Writes a run of at most `room` rows, and returns how many. A trunk with more takes another turn.

@@ -1,6 +1,7 @@
 //! The CPU device with two workers, and a driver that sleeps when there is nothing (`Device::watch`).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::{
@@ -10,6 +11,7 @@ use ringfleet_abi::{
 use ringfleet_actor::Message;
 use ringfleet_actors::echo::{Ping, Pong};
 use ringfleet_actors::hop::Step;
+use ringfleet_env::Clock;
 use ringfleet_gpu::{CpuDeviceConfig, Device};
 
 use super::clock::StepClock;
@@ -163,6 +165,49 @@ pub fn questions_are_answered() {
     while device.total().in_flight() != 0 {
         shuttle::thread::yield_now();
     }
+}
+
+/// Counts the rounds that one thread runs: each reads the wall clock once.
+#[derive(Debug)]
+struct Witness {
+    clock: StepClock,
+    driver: shuttle::thread::ThreadId,
+    rounds: &'static AtomicU64,
+}
+
+impl Clock for Witness {
+    fn monotonic_ns(&self) -> u64 {
+        self.clock.monotonic_ns()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        self.rounds.fetch_add((shuttle::thread::current().id() == self.driver).into(), Ordering::Relaxed);
+        self.clock.wall_ms()
+    }
+}
+
+/// The driver runs rounds of sleeping workers, while these send to each other. It counts those rounds in `borrowed`.
+pub fn workers_are_borrowed(borrowed: &'static AtomicU64) {
+    const WARM_UP: u64 = 80;
+    let clock = Witness { clock: StepClock::default(), driver: shuttle::thread::current().id(), rounds: borrowed };
+    let mut device = CpuDevice::start(&small(), &ringfleet_actors::types(), Arc::new(clock)).expect("a device");
+    let mut seen = Seen::default();
+    controls().into_iter().for_each(|control| device.submit(control).expect("room"));
+    drive(&mut device, &mut seen, |_, seen| seen.is_flushed());
+    let step = |n: u64, ttl| envelope(HOP, n, &Step { seed: n, actors: HOPS as u32, ttl }, 0, Flags::NONE);
+    let warm_up = (0..WARM_UP).map(|n| (step(n % HOPS, 0), n + 1));
+    for (message, handled) in warm_up.chain(questions().into_iter().map(|question| (question, WARM_UP))) {
+        assert_eq!(device.push_queue(&mut vec![message].into()), 1, "there is room");
+        (0..20).for_each(|_| shuttle::thread::yield_now());
+        while device.total().handled < handled {
+            shuttle::thread::yield_now();
+        }
+    }
+    drive(&mut device, &mut seen, |_, seen| seen.answers.len() == ANSWERS);
+    while device.total().handled < WARM_UP + HANDLED {
+        shuttle::thread::yield_now();
+    }
+    seen.assert_order();
 }
 
 /// A device whose lease is granted, taken back and granted again: it does nothing meanwhile, and what it

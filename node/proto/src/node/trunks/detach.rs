@@ -7,7 +7,7 @@
 //! |---|---|
 //! | A shard pauses or leaves, or its member is lost | Its channels |
 //! | A cut, a recovery, backpressure, a late frame or a timestamp that is ahead | The whole trunk |
-//! | A worker is full, refuses a client, is to skip its ingress, or keeps the acknowledgement back | The channels to that worker |
+//! | A worker is full or crowded for long, refuses a client, is to skip its ingress, or keeps the acknowledgement back | The channels to that worker |
 //! | A run of the channel itself comes | That channel |
 //! | The link ends, or the trunk is idle | The whole trunk |
 
@@ -153,6 +153,7 @@ impl NodeProto {
         if self.trunks.look_ns.take_if(|look_ns| *look_ns <= now.mono_ns).is_none() {
             return;
         }
+        self.look_at_crowds(now);
         // A session expires only when its trunks have ended.
         let idle_ns = TRUNK_IDLE_MS.min(self.config.session_idle_ms / 2) * NS_PER_MS;
         let is_idle = |trunk: &Trunk| trunk.blocks.is_empty() && now.mono_ns >= trunk.moved_ns + idle_ns;
@@ -166,6 +167,7 @@ impl NodeProto {
         self.detach(self.trunks.iter().filter(|(_, trunk)| trunk.lags(now)).map(late).collect(), Notice::Busy);
         let pauses =
             self.trunks.iter().map(|(_, trunk)| LOOK_NS.max(if trunk.blocks.is_empty() { idle_ns / 8 } else { 0 }));
+        let pauses = pauses.chain((!self.trunks.crowds.is_empty()).then_some(LOOK_NS));
         self.trunks.look_ns = pauses.min().map(|pause_ns| now.mono_ns + pause_ns);
     }
 }

@@ -7,6 +7,7 @@
 //! An attached channel counts as outstanding work of its shard. So nothing captures or releases the shard before `detach` has
 //! brought its filter up to date. `specs/Trunk.tla` is the model, and `outbound::trunk` the other end.
 
+mod crowding;
 mod detach;
 
 use std::collections::VecDeque;
@@ -16,6 +17,7 @@ use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{DeviceIndex, SetId, ShardId, WorkerIndex};
 use ringfleet_runs::{Groups, Sharding};
 
+use self::crowding::Crowds;
 use super::NodeProto;
 use super::acks::answer_busy;
 use super::buffers::FrameBytes;
@@ -141,6 +143,7 @@ pub(super) struct Trunks {
     /// Whether a recovery group may have stopped taking messages.
     is_stale: bool,
     look_ns: Option<u64>,
+    crowds: Crowds,
     /// The shards or groups of the run at hand, and its rows by group.
     shards: Vec<u16>,
     groups: Groups,
@@ -327,6 +330,7 @@ impl NodeProto {
         has_asks: bool,
     ) -> Option<Worker> {
         let (trunk, count) = (self.trunks.at_mut(slot), rows.len() as u32);
+        let of = trunk.of;
         let ((device, worker), set, is_client) =
             (trunk.workers[group.checked_sub(1)?], trunk.set, trunk.of.is_client());
         let block = trunk.first_block.wrapping_add(trunk.blocks.len() as u32 - 1);
@@ -344,7 +348,9 @@ impl NodeProto {
         queue.book(What::Rows { trunk: slot, block }, u32::MAX, u32::MAX, false, FilterId::NONE, 0, count);
         queue.timer.arrived(now.mono_ns, queue.accepted_total());
         let most = queue.pending_max(now.mono_ns, self.config.pending_worker_max);
-        (queue.pending() >= self.flow.pending_max(set, most)).then_some((device, worker))
+        let is_full = queue.pending() >= self.flow.pending_max(set, most);
+        self.note_crowding(now, of, (device, worker));
+        is_full.then_some((device, worker))
     }
 
     /// Only the channels of sets with so many shards join this node's trunks to others.
