@@ -15,6 +15,62 @@
 //! - **Backpressure (C9).** The session's window bounds its unacknowledged messages. `tell` waits while the window is full.
 //!
 //! A session belongs to one process. All calls that wait are `async`.
+//!
+//! # Examples
+//!
+//! Connect with a certificate of `ringfleet ca issue`, tell an actor of the set `counter`, and ask it:
+//!
+//! ```no_run
+//! use std::path::Path;
+//! use std::time::Duration;
+//!
+//! use ringfleet_actor::prelude::*;
+//! use ringfleet_actors::counter::{Add, Count, Counter, Read};
+//! use ringfleet_client::{Client, ClientConfig};
+//! use ringfleet_env::Env;
+//! use ringfleet_link::Identity;
+//!
+//! async fn run(env: Env) -> Result<(), Box<dyn std::error::Error>> {
+//!     let limit = Duration::from_secs(10);
+//!     let identity = Identity::load(&*env.disk(), Path::new("me"))?;
+//!     let client = Client::new(&env, ClientConfig::new(vec!["127.0.0.1:7400".to_owned()], identity))?;
+//!     let session = client.session(limit).await?;
+//!     session.tell_to(Counter::at(7), &Add { amount: 5 }).await?;
+//!     let count: Count = session.ask_of(Counter::at(7), &Read {}, limit).await?;
+//!     println!("total {}", count.total);
+//!     Ok(())
+//! }
+//! ```
+//!
+//! Send many messages at once, and wait until they are handled:
+//!
+//! ```no_run
+//! use ringfleet_actors::counter::{Add, Counter};
+//! use ringfleet_client::Session;
+//!
+//! async fn add_one_to_each(session: &Session, keys: &[u64]) -> Result<(), Box<dyn std::error::Error>> {
+//!     session.tell_columns::<Counter, _>("counter", keys, &vec![Add { amount: 1 }; keys.len()]).await?;
+//!     Ok(session.flush().await?)
+//! }
+//! ```
+//!
+//! Repeat an ask only if it was certainly not executed:
+//!
+//! ```no_run
+//! use std::time::Duration;
+//!
+//! use ringfleet_actor::prelude::*;
+//! use ringfleet_actors::counter::{Count, Counter, Read};
+//! use ringfleet_client::{AskError, RefusedReason, Session};
+//!
+//! async fn read(session: &Session, key: u64) -> Result<Count, AskError> {
+//!     let ask = || session.ask_of(Counter::at(key), &Read {}, Duration::from_secs(1));
+//!     match ask().await {
+//!         Err(AskError::Refused(RefusedReason::Deadline)) => ask().await,
+//!         other => other,
+//!     }
+//! }
+//! ```
 
 mod batch;
 mod client;

@@ -89,6 +89,8 @@ fn handled_during_moves(is_stopping: bool) -> u64 {
     for at in 0..4 {
         net.migrate(at, 1);
         while !net.view.migrations.is_empty() {
+            // So many that a rest outlasts the start of the next move.
+            (0..24).for_each(|tell| _ = net.tell(tell % 2, 0, false));
             net.step_in_records(100);
         }
     }

@@ -10,7 +10,8 @@ use ringfleet_abi::{
 };
 use ringfleet_runs::{Destination, Sorter};
 
-use super::net::{Rng, fields, payload};
+use super::net::{fields, payload};
+use super::rng::Rng;
 use super::topics::{TOPIC, stretched, whole};
 use crate::node::{RestoreTimers, ShardImage};
 

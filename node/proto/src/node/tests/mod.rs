@@ -12,6 +12,7 @@ mod leaving;
 mod lost;
 mod migration;
 mod net;
+mod rng;
 mod scenarios;
 mod topics;
 mod trunks;

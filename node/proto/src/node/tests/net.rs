@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringfleet_abi::hash::mix64;
 use ringfleet_abi::{
     ActorId, DeviceIndex, Envelope, Flags, Hlc, Incarnation, NodeId, SessionId, SetId, ShardId, WorkerIndex,
 };
@@ -10,6 +9,7 @@ use ringfleet_abi::{
 use super::device::{Checker, Device};
 use super::durability::Groups;
 use super::migration::Migrations;
+use super::rng::Rng;
 use super::topics::{Reader, stretched, whole};
 use crate::action::Action;
 use crate::control::view::{DeviceView, MemberView, SetState, SetView, ShardState, ShardView};
@@ -24,29 +24,6 @@ pub const STEP_NS: u64 = 200_000;
 pub const SHARDS: u16 = 8;
 pub const LEASE_MS: u64 = 3_000;
 const WALL_BASE_MS: u64 = 1_700_000_000_000;
-
-#[derive(Debug)]
-pub struct Rng(u64);
-
-impl Rng {
-    pub fn new(seed: u64) -> Self {
-        Self(mix64(seed ^ 0x9E37_79B9_7F4A_7C15))
-    }
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        mix64(self.0)
-    }
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-    pub fn percent(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-    /// Once in `n` on average.
-    pub fn once_in(&mut self, n: u64) -> bool {
-        self.below(n) == 0
-    }
-}
 
 pub fn payload(sender: u64, seq: u64, hops: u32) -> [u8; 20] {
     let mut body = [0; 20];
