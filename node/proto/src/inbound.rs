@@ -27,7 +27,7 @@ mod unread;
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{Incarnation, LostReason, ShardId};
+use ringfleet_abi::{Incarnation, LostReason, SetId, ShardId};
 use ringfleet_runs::Queue;
 
 pub(crate) use self::trunks::{Notice, trunk_ack};
@@ -123,7 +123,7 @@ struct Sender {
     /// Answers that are due, in order.
     answers: Vec<Answer>,
     /// One for each of its trunks whose acknowledgement is due.
-    trunk_acks: Vec<Answer>,
+    trunk_acks: BTreeMap<SetId, Answer>,
     /// Whether it stands in the list of sources with something due.
     listed: bool,
     generation_max: u32,
@@ -256,7 +256,7 @@ impl Inbound {
             filters: Vec::new(),
             dirty: Vec::new(),
             answers: Vec::new(),
-            trunk_acks: Vec::new(),
+            trunk_acks: BTreeMap::new(),
             listed: false,
             generation_max: 0,
             outstanding: 0,
@@ -734,7 +734,7 @@ impl Inbound {
             }
             // Only room that both have left, because a trunk's acknowledgement relies on all of them.
             let trunks = sender.trunk_acks.len().min(room - answers - acks);
-            into.extend(sender.trunk_acks.drain(..trunks));
+            into.extend((0..trunks).filter_map(|_| sender.trunk_acks.pop_first()).map(|(_, ack)| ack));
             if sender.answers.is_empty() && sender.dirty.is_empty() && sender.trunk_acks.is_empty() {
                 sender.listed = false;
             } else {

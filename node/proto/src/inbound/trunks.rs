@@ -80,9 +80,7 @@ impl Inbound {
 
     /// Sets the next acknowledgement of a source's trunk. It is sent behind all answers about single channels.
     pub(crate) fn acknowledge_trunk(&mut self, source: u32, set: SetId, accepted: u64, handled: u64, is_urgent: bool) {
-        let acks = &mut self.sources[source as usize].trunk_acks;
-        acks.retain(|ack| ack.shard().set != set);
-        acks.push(trunk_ack(set, accepted, handled));
+        self.sources[source as usize].trunk_acks.insert(set, trunk_ack(set, accepted, handled));
         self.due_urgent |= is_urgent;
         self.list(source);
     }

@@ -82,7 +82,7 @@ impl NodeProto {
         }
         self.now = now;
         self.review_trunks();
-        let mut runs = deliver.runs();
+        let (mut runs, mut has_detached) = (deliver.runs(), false);
         while let (rest, Some(run)) = (runs, runs.next()) {
             let (count, set) = (run.header.count as usize, run.header.shard.set);
             if run.header.shard.index == TRUNK && deliver.has_trunks() {
@@ -91,6 +91,10 @@ impl NodeProto {
                 continue;
             }
             if self.trunks.attached(source, run.header.shard).is_some() {
+                // C9: once is enough, unless the channel has joined in this very frame. No sender does that, and the run is ignored.
+                if std::mem::replace(&mut has_detached, true) {
+                    continue;
+                }
                 self.detach_left(source, rest);
             }
             let refusals = run.joins.then(|| self.inbound.refusals());

@@ -35,9 +35,10 @@ impl Trunk {
 
     /// Whether finished rows have waited too long for their acknowledgement.
     fn lags(&self, now: Now) -> bool {
-        let waited_ms = now.mono_ns.saturating_sub(self.moved_ns) / NS_PER_MS;
+        let ms_since = |ns: u64| now.mono_ns.saturating_sub(ns) / NS_PER_MS;
         let held = (self.came - self.handled).saturating_sub(self.waiting);
-        held >= TRUNK_LAG_ROWS && waited_ms >= TRUNK_LAG_MS || held > 0 && waited_ms >= TRUNK_LAG_MS_MAX
+        let is_old = self.blocks.front().is_some_and(|oldest| ms_since(oldest.came_ns) >= TRUNK_LAG_MS_MAX);
+        held >= TRUNK_LAG_ROWS && ms_since(self.moved_ns) >= TRUNK_LAG_MS || held > 0 && is_old
     }
 }
 
@@ -59,7 +60,7 @@ impl NodeProto {
         let groups: BTreeSet<u16> = leaving.iter().map(|&at| trunk.ports[at].group).collect();
         for group in groups {
             let ((device, worker), sharding) = (trunk.workers[usize::from(group) - 1], trunk.sharding);
-            self.residence.queue_mut(device, worker).claim_rows(slot, sharding, |block, shard| {
+            self.residence.queue_mut(device, worker).claim_rows((slot, trunk.waiting), sharding, |block, shard| {
                 let at = trunk.port_of(shard);
                 let (end, waiting) = ends[at].as_mut()?;
                 *waiting += 1;

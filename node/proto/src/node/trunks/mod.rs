@@ -55,6 +55,7 @@ struct Block {
     end: u64,
     /// Its rows that workers have yet to finish.
     waiting: u32,
+    came_ns: u64,
 }
 
 /// It exists while a channel is attached.
@@ -296,7 +297,7 @@ impl NodeProto {
             (trunk.handled, trunk.moved_ns) = (run.header.first_seq - 1, now.mono_ns);
         }
         trunk.came = end;
-        trunk.blocks.push_back(Block { end, waiting: 0 });
+        trunk.blocks.push_back(Block { end, waiting: 0, came_ns: now.mono_ns });
         shards.clear();
         rows.shards(trunk.sharding, &mut shards);
         let (has_asks, mut full) = (is_client && run.may_ask(), Vec::new());

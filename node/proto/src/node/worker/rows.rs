@@ -35,13 +35,20 @@ impl WorkerQueue {
     }
 
     /// Offers the unfinished rows of a trunk, the newest first, each with its block and its shard. `claim` returns the channel that takes it.
-    pub fn claim_rows(&mut self, trunk: u32, sharding: Sharding, mut claim: impl FnMut(u32, u16) -> Option<Owner>) {
-        let (mut runs, mut shards) = (VecDeque::with_capacity(self.runs.len()), Vec::new());
-        while let Some(mut run) = self.runs.pop_back() {
+    /// The trunk has no more than `rows` of them, so older runs stay untouched.
+    pub fn claim_rows(
+        &mut self,
+        (trunk, mut rows): (u32, u64),
+        sharding: Sharding,
+        mut claim: impl FnMut(u32, u16) -> Option<Owner>,
+    ) {
+        let (mut runs, mut shards) = (VecDeque::new(), Vec::new());
+        while let Some(mut run) = self.runs.pop_back_if(|_| rows > 0) {
             if let What::Rows { trunk: of, block } = run.what
                 && of == trunk
             {
                 assert!(!self.is_skipping(), "C3: a worker skips only what its channels account for");
+                rows -= run.positions();
                 shards.clear();
                 self.shards_of(&run, sharding, &mut shards);
                 for (row, &shard) in shards.iter().enumerate().rev() {
@@ -68,6 +75,6 @@ impl WorkerQueue {
                 runs.push_front(run);
             }
         }
-        self.runs = runs;
+        self.runs.append(&mut runs);
     }
 }

@@ -157,3 +157,43 @@ fn an_older_version_has_no_trunks() {
     assert!(decode_at(TRUNKS_SINCE, &frame).is_ok());
     assert!(decode_at(TRUNKS_SINCE - 1, &frame).is_err_and(|error| error.is_of_versions()));
 }
+
+#[test]
+fn a_frame_that_joins_again_and_again_is_searched_once() {
+    let mut frame = Vec::new();
+    let mut writer = DeliverWriter::for_version(&mut frame, PROTOCOL_MAX, &CLIENT);
+    let run = RunHeader { shard: shard(), count: 1, generation: 1, attempt: 1, epoch: Epoch(1), first_seq: 1 };
+    for _ in 0..100 {
+        writer.run(&run, (&tells(77)[..1], &[]));
+        writer.join();
+    }
+    writer.finish();
+    let mut rig = Rig::new();
+    rig.proto.handle_frame(at_ms(1), LINK, Lane::Data, &frame).expect("well formed");
+    assert_eq!((rig.ingress().len(), rig.proto.take_run_stats().trunks.detached), (1, 1));
+}
+
+#[test]
+fn a_worker_that_falls_behind_steadily_is_taken_off_the_trunk() {
+    let mut rig = Rig::new();
+    let mut frame = joining(1, &tells(77)[..1]);
+    let mut detached_ms = None;
+    // Every 50 ms two runs of two rows come, and the worker finishes one row.
+    for (step, first_seq) in (0..20).zip((2..).step_by(4)) {
+        let now = at_ms(50 * step);
+        rig.proto.handle_frame(now, LINK, Lane::Data, &std::mem::take(&mut frame)).expect("well formed");
+        let worker = rig.proto.residence.resident(shard()).expect("it is here").1.worker;
+        rig.ingress();
+        rig.proto.handle_ingress_done(now, DEVICE, worker, step);
+        rig.proto.handle_timeout(now);
+        detached_ms = detached_ms.or((rig.proto.take_run_stats().trunks.detached > 0).then_some(50 * step));
+        let mut writer = DeliverWriter::for_version(&mut frame, PROTOCOL_MAX, &CLIENT);
+        let trunk = ShardId::new(SetId(1), TRUNK);
+        for first_seq in [first_seq, first_seq + 2] {
+            let run = RunHeader { shard: trunk, count: 2, generation: 1, attempt: 1, epoch: Epoch(1), first_seq };
+            writer.run(&run, (&tells(77)[..2], &[]));
+        }
+        writer.finish();
+    }
+    assert_eq!(detached_ms, Some(350));
+}
