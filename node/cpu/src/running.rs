@@ -25,10 +25,10 @@ const BLOCKED_NS_MAX: u64 = 1_000_000;
 /// Looks at the inputs between two looks at the clock while spinning.
 const LOOKS_PER_SPIN: usize = 32;
 
-/// A round is quick if it takes less than waking a thread and being woken by it.
+/// A worker is borrowed while its rounds take less on average than waking a thread and being woken by it.
 const QUICK_NS: u64 = 50_000;
-/// A worker is borrowed after so many quick rounds in a row.
-const QUICK_ROUNDS_MIN: u32 = 32;
+/// The average is over about so many rounds. A new worker needs as many quick ones.
+const MEAN_ROUNDS: u64 = 32;
 
 /// When a worker's loop is to be called again.
 enum Next {
@@ -47,8 +47,8 @@ pub(crate) struct Running {
     spin_ns: u64,
     idle_since_ns: Option<u64>,
     blocked_ns: u64,
-    /// Rounds in a row that were quick.
-    quick_rounds: u32,
+    /// The moving average of its rounds.
+    round_ns: u64,
     /// When it wakes by itself, at the latest.
     wakes_ns: u64,
 }
@@ -62,7 +62,7 @@ impl Running {
             spin_ns,
             idle_since_ns: None,
             blocked_ns: BLOCKED_NS_MIN,
-            quick_rounds: 0,
+            round_ns: 2 * QUICK_NS,
             wakes_ns: 0,
         }
     }
@@ -105,8 +105,7 @@ impl Running {
     fn round(&mut self) -> Round {
         let round = self.worker.round();
         if round == Round::Worked {
-            let is_quick = self.worker.round_ns() < QUICK_NS;
-            self.quick_rounds = if is_quick { self.quick_rounds.saturating_add(1) } else { 0 };
+            self.round_ns = self.round_ns - self.round_ns / MEAN_ROUNDS + self.worker.round_ns() / MEAN_ROUNDS;
         }
         round
     }
@@ -190,7 +189,7 @@ impl Threaded {
     pub(crate) fn borrow_for_round(&self) -> bool {
         let Ok(mut held) = self.0.try_lock() else { return false };
         let Some(running) = held.as_mut() else { return false };
-        let is_quick = running.quick_rounds >= QUICK_ROUNDS_MIN && running.worker.has_only_short_work();
+        let is_quick = running.round_ns < QUICK_NS && running.worker.has_only_short_work();
         if !is_quick || !running.parker().is_asleep() {
             return false;
         }
