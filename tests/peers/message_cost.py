@@ -14,6 +14,7 @@ import sys
 import tempfile
 import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 # The metric that counts each row's messages, and whether the benchmark's own process sends them.
@@ -23,7 +24,7 @@ ROWS = {
     "link": ("ringfleet_agent_node_in_total", False),
 }
 ACTORS = 100_000
-WARM_MESSAGES = 300_000
+WARM_MESSAGES = 200_000
 RATIO_MAX = 1.5
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -66,10 +67,14 @@ def nodes_of(parent: int) -> list[Node]:
     return nodes
 
 
+def command(pid: int, word: str) -> None:
+    subprocess.run(["vgdb", f"--pid={pid}", word], check=True, capture_output=True, timeout=60)
+
+
 def dump(pid: int, folder: Path) -> int:
-    """The instructions of a process since its last dump."""
+    """The instructions of a process since its counts were zeroed."""
     before = set(folder.glob(f"{pid}.*"))
-    subprocess.run(["vgdb", f"--pid={pid}", "dump"], check=True, capture_output=True, timeout=60)
+    command(pid, "dump")
     (new,) = set(folder.glob(f"{pid}.*")) - before
     (total,) = re.findall(r"^totals: (\d+)", new.read_text(errors="replace"), re.MULTILINE)
     return int(total)
@@ -94,13 +99,18 @@ def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> fl
     asked = messages() + ACTORS * has_client
     started = wait_for(asked + 1)
     wait_for(asked + WARM_MESSAGES)
-    pids = [node.pid for node in nodes] + [bench] * has_client
-    begun = [(messages(), dump(pid, folder))[0] for pid in pids]
-    time.sleep(options.seconds)
-    ended = [(messages(), dump(pid, folder)) for pid in pids]
-    if time.monotonic() + 1 > started + options.seconds + options.warm_up:
-        raise SystemExit(f"{row} may have ended while it was counted; raise --warm-up")
-    return sum(instructions / (last - first) for first, (last, instructions) in zip(begun, ended, strict=True))
+
+    def of_process(pid: int) -> float:
+        first = messages()
+        command(pid, "zero")
+        time.sleep(options.seconds)
+        last = messages()
+        if time.monotonic() + 1 > started + options.seconds + options.warm_up:
+            raise SystemExit(f"{row} may have ended while it was counted; raise --warm-up")
+        return dump(pid, folder) / (last - first)
+
+    with ThreadPoolExecutor() as pool:
+        return sum(pool.map(of_process, [node.pid for node in nodes] + [bench] * has_client))
 
 
 def measure(options: argparse.Namespace, shards: int, folder: Path) -> dict[str, float]:
@@ -118,6 +128,7 @@ def measure(options: argparse.Namespace, shards: int, folder: Path) -> dict[str,
                 found = re.match(r"measuring (\S+) on ", line)
                 if found and found[1] in options.rows:
                     figures[found[1]] = count(process.pid, found[1], options, folder)
+                    print(f"{found[1]} at {shards} shards: {figures[found[1]]:.0f}", file=sys.stderr)
         except BaseException:
             os.killpg(process.pid, signal.SIGTERM)
             raise
@@ -131,8 +142,8 @@ def main() -> None:
     parser.add_argument("binary", help="a release build of ringfleet")
     parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS))
     parser.add_argument("--shards", nargs="+", type=int, default=[8, 4096], help="each is compared with the first")
-    parser.add_argument("--seconds", type=int, default=8, help="how long each row is counted")
-    parser.add_argument("--warm-up", type=int, default=10, help="seconds that each row runs longer than that")
+    parser.add_argument("--seconds", type=int, default=4, help="how long each row is counted")
+    parser.add_argument("--warm-up", type=int, default=14, help="seconds that each row runs longer than that")
     parser.add_argument("--keep", type=Path, help="a folder that keeps callgrind's profiles")
     options = parser.parse_args()
     hide_auxiliary_vector()
