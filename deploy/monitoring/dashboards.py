@@ -287,7 +287,7 @@ NODE = Board(
         Panel(
             "Messages in trunks",
             "ops",
-            "Messages from links that mix the shards of a set. They cost the same for any number of shards.",
+            "Messages from links that mix the shards of a set. Their cost grows little with the number of shards.",
             by("instance", rate("@agent_trunk_messages_total")),
         ),
         Panel(

@@ -12,7 +12,7 @@
 //! **Order, by go-back-N.** Within an attempt, a channel sends in order on one ordered stream. A rewind begins a new attempt at a lower
 //! sequence number. The receiver's filter drops duplicates and refuses gaps, so it accepts each number of a generation once, in order.
 //!
-//! **Trunks.** Under load, the channels to one set on one peer share a queue, so a message costs the same for any number of shards (`trunk`).
+//! **Trunks.** Under load, the channels to one set on one peer share a queue, so the cost of a message grows little with the shards (`trunk`).
 //!
 //! **Residences.** A generation follows its shard through migrations, because the filters move too. A shard that restarts
 //! empty has no filters, so the sender breaks the channel itself when the view shows the restart. Messages that the old
