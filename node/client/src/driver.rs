@@ -172,8 +172,7 @@ struct Driver {
     sent: Vec<(u32, Sent)>,
     /// Replies that came from another shard before their ask was durable (C5).
     early: BTreeMap<u32, Received>,
-    /// Whether an ask was handled and waits for a deferred reply, which any node may send; and when to look again.
-    deferred: (bool, Instant),
+    look_for_deferred_at: Instant,
     /// Whether the session has sent a message that only [`STREAMS_SINCE`] carries.
     is_extended: bool,
     streams: Streams,
@@ -255,7 +254,7 @@ async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators
         asks: Asks::default(),
         sent: Vec::new(),
         early: BTreeMap::new(),
-        deferred: (false, Instant::ZERO),
+        look_for_deferred_at: Instant::ZERO,
         is_extended: false,
         streams: Streams::new(directory.clone()),
         key_texts: key_texts::KeyTexts::default(),
@@ -476,18 +475,22 @@ impl Driver {
     /// Connects to every node while a reply is deferred. Returns when to look again.
     fn expect_deferred(&mut self, now: Now) -> Option<Instant> {
         let now = Instant::from_ns(now.mono_ns);
-        if self.asks.is_empty() {
-            self.deferred.0 = false;
+        // Each peer is a member.
+        if self.asks.is_empty() || self.peers.len() == self.members.len() {
             return None;
         }
-        if self.deferred.1 <= now {
-            let is_handled = |sent: &Sent| sent.position < self.outbound.left(sent.shard);
-            self.deferred = (self.asks.all().any(is_handled), now + DEFERRED_EVERY);
-            if self.deferred.0 {
+        if self.look_for_deferred_at <= now {
+            self.look_for_deferred_at = now + DEFERRED_EVERY;
+            if self.has_deferred() {
                 self.members.keys().copied().collect::<Vec<_>>().into_iter().for_each(|node| self.want(node));
             }
         }
-        Some(self.deferred.1)
+        Some(self.look_for_deferred_at)
+    }
+
+    /// Whether an ask was handled and waits for a deferred reply, which any node may send. Visits every open ask.
+    fn has_deferred(&self) -> bool {
+        self.asks.all().any(|sent| sent.position < self.outbound.left(sent.shard))
     }
 
     /// Whether an ask to a journaled set is not acknowledged yet.
@@ -679,7 +682,7 @@ impl Driver {
     }
 
     fn has_waiting(&self, owner: Incarnation) -> bool {
-        self.deferred.0 || self.streams.need(owner) || self.waiting().any(|by| by == owner)
+        self.streams.need(owner) || self.waiting().any(|by| by == owner) || self.has_deferred()
     }
 
     /// The owners of shards for which something waits.

@@ -100,7 +100,7 @@ pub(crate) const TRUNK_REST_MS_MAX: u64 = 3_200;
 pub(crate) const TRUNK_LAG_MS: u64 = 20;
 /// See [`TRUNK_LAG_MS`].
 pub(crate) const TRUNK_LAG_ROWS: u64 = 8 << 10;
-/// Or when it keeps any back for a message that came this long ago, however steadily it works.
+/// Or when it keeps any back for this long, however steadily it works.
 pub(crate) const TRUNK_LAG_MS_MAX: u64 = 250;
 /// A link waits for a crowded worker until other workers have been idle for about this long, a third of the time or more.
 pub(crate) const TRUNK_STARVED_MS: u64 = 30;

@@ -263,7 +263,7 @@ impl Residence {
 
     /// Counts the shards that the view has here and that are neither resident nor awaited.
     pub fn shards_failed(&self, is_awaited: impl Fn(ShardId) -> bool) -> usize {
-        let is_taken = |shard| is_awaited(shard) || self.resident_of.of(shard).is_some_and(|slot| *slot != 0);
+        let is_taken = |shard| self.resident_of.of(shard).is_some_and(|slot| *slot != 0) || is_awaited(shard);
         // What is placed on a device that was lost waits for the coordinators to hear of that.
         let is_lost = |placed: &Placed| self.is_on_lost(placed);
         let mine = |placed: &Placed| placed.resident && placed.incarnation == self.incarnation;

@@ -71,6 +71,22 @@ fn a_device_that_hangs_does_not_keep_the_acknowledgements_of_another_back() {
 }
 
 #[test]
+fn devices_that_are_about_equally_late_stay_in_the_trunk() {
+    for seed in seeds(3) {
+        let mut net = with_trunks(seed, Shape { nodes: 1, clients: 1, devices: 2, ..ROOMY });
+        net.settle();
+        let (_, before) = (stats(&mut net), net.clients[0].handled);
+        for (device, lags) in net.nodes[0].devices.iter_mut().zip([4, 6]) {
+            device.hangs_until_ns = net.now_ns + lags * TRUNK_LAG_MS_MAX * NS_PER_MS;
+        }
+        (0..200).for_each(|key| assert!(net.tell_to(0, ActorId::new(SetId(1), key), 0, false)));
+        net.settle();
+        let seen = stats(&mut net);
+        assert_eq!((seen.messages, seen.detached, net.clients[0].handled - before), (200, 0, 200), "seed {seed}");
+    }
+}
+
+#[test]
 fn a_shard_that_moves_takes_only_its_own_channels_out() {
     for seed in seeds(3) {
         let mut net = with_trunks(seed, ROOMY);

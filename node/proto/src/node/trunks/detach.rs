@@ -34,11 +34,16 @@ impl Trunk {
     }
 
     /// Whether finished rows have waited too long for their acknowledgement.
+    ///
+    /// That takes at least as long as they waited for their own worker. Workers with equally long queues do not hold each other up.
     fn lags(&self, now: Now) -> bool {
-        let ms_since = |ns: u64| now.mono_ns.saturating_sub(ns) / NS_PER_MS;
+        let since = |ns: u64| now.mono_ns.saturating_sub(ns);
         let held = (self.came - self.handled).saturating_sub(self.waiting);
-        let is_old = self.blocks.front().is_some_and(|oldest| ms_since(oldest.came_ns) >= TRUNK_LAG_MS_MAX);
-        held >= TRUNK_LAG_ROWS && ms_since(self.moved_ns) >= TRUNK_LAG_MS || held > 0 && is_old
+        let is_stuck = held >= TRUNK_LAG_ROWS && since(self.moved_ns) >= TRUNK_LAG_MS * NS_PER_MS;
+        let least_ns = if is_stuck { 0 } else { TRUNK_LAG_MS_MAX * NS_PER_MS };
+        self.blocks.iter().take_while(|block| since(block.came_ns) >= least_ns).any(|block| {
+            block.finished_ns.is_some_and(|at| since(at) >= least_ns.max(at.saturating_sub(block.came_ns)))
+        })
     }
 }
 

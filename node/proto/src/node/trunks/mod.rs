@@ -56,6 +56,8 @@ struct Block {
     /// Its rows that workers have yet to finish.
     waiting: u32,
     came_ns: u64,
+    /// When the first of its rows were finished.
+    finished_ns: Option<u64>,
 }
 
 /// It exists while a channel is attached.
@@ -102,9 +104,11 @@ impl Trunk {
     }
 
     /// Rows of a block are finished, or have left the trunk.
-    fn book_out(&mut self, block: u32, rows: u32) {
-        self.blocks[block.wrapping_sub(self.first_block) as usize].waiting -= rows;
+    fn book_out(&mut self, block: u32, rows: u32) -> &mut Block {
+        let block = &mut self.blocks[block.wrapping_sub(self.first_block) as usize];
+        block.waiting -= rows;
         self.waiting -= u64::from(rows);
+        block
     }
 
     /// Ends the oldest blocks if they are finished. Returns whether there were any.
@@ -230,7 +234,7 @@ impl Trunks {
     #[inline]
     pub fn finished(&mut self, slot: u32, block: u32, rows: u32, now: Now, inbound: &mut Inbound) {
         let trunk = self.at_mut(slot);
-        trunk.book_out(block, rows);
+        trunk.book_out(block, rows).finished_ns.get_or_insert(now.mono_ns);
         if trunk.advance(now.mono_ns) {
             trunk.acknowledge(inbound, true);
         }
@@ -297,7 +301,7 @@ impl NodeProto {
             (trunk.handled, trunk.moved_ns) = (run.header.first_seq - 1, now.mono_ns);
         }
         trunk.came = end;
-        trunk.blocks.push_back(Block { end, waiting: 0, came_ns: now.mono_ns });
+        trunk.blocks.push_back(Block { end, waiting: 0, came_ns: now.mono_ns, finished_ns: None });
         shards.clear();
         rows.shards(trunk.sharding, &mut shards);
         let (has_asks, mut full) = (is_client && run.may_ask(), Vec::new());

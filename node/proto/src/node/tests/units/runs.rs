@@ -175,25 +175,34 @@ fn a_frame_that_joins_again_and_again_is_searched_once() {
 
 #[test]
 fn a_worker_that_falls_behind_steadily_is_taken_off_the_trunk() {
-    let mut rig = Rig::new();
-    let mut frame = joining(1, &tells(77)[..1]);
-    let mut detached_ms = None;
-    // Every 50 ms two runs of two rows come, and the worker finishes one row.
-    for (step, first_seq) in (0..20).zip((2..).step_by(4)) {
-        let now = at_ms(50 * step);
-        rig.proto.handle_frame(now, LINK, Lane::Data, &std::mem::take(&mut frame)).expect("well formed");
-        let worker = rig.proto.residence.resident(shard()).expect("it is here").1.worker;
-        rig.ingress();
-        rig.proto.handle_ingress_done(now, DEVICE, worker, step);
-        rig.proto.handle_timeout(now);
-        detached_ms = detached_ms.or((rig.proto.take_run_stats().trunks.detached > 0).then_some(50 * step));
+    let (mut rig, slow) = (Rig::new(), tells(77)[0]);
+    let worker_of = |tell: &Envelope| WorkerIndex(shard_of(tell.to()).index.0 % 2);
+    let mut fast = slow;
+    while worker_of(&fast) == worker_of(&slow) {
+        fast.to_key += 1;
+    }
+    let run =
+        |shard, count, first_seq| RunHeader { shard, count, generation: 1, attempt: 1, epoch: Epoch(1), first_seq };
+    let mut detached = None;
+    // Every 50 ms one worker gets four rows and finishes one. The other finishes its two at once.
+    for step in 0..20 {
+        let (now, mut frame) = (at_ms(50 * step), Vec::new());
         let mut writer = DeliverWriter::for_version(&mut frame, PROTOCOL_MAX, &CLIENT);
-        let trunk = ShardId::new(SetId(1), TRUNK);
-        for first_seq in [first_seq, first_seq + 2] {
-            let run = RunHeader { shard: trunk, count: 2, generation: 1, attempt: 1, epoch: Epoch(1), first_seq };
-            writer.run(&run, (&tells(77)[..2], &[]));
+        for tell in [slow, fast].into_iter().filter(|_| step == 0) {
+            writer.run(&run(shard_of(tell.to()), 1, 1), (&[tell], &[]));
+            writer.join();
+        }
+        for first_seq in [6 * step + 1, 6 * step + 4] {
+            writer.run(&run(ShardId::new(SetId(1), TRUNK), 3, first_seq), (&[slow, slow, fast], &[]));
         }
         writer.finish();
+        rig.proto.handle_frame(now, LINK, Lane::Data, &frame).expect("well formed");
+        rig.ingress();
+        rig.proto.handle_ingress_done(now, DEVICE, worker_of(&slow), step);
+        rig.proto.handle_ingress_done(now, DEVICE, worker_of(&fast), 3 + 2 * step);
+        rig.proto.handle_timeout(now);
+        let trunks = rig.proto.take_run_stats().trunks;
+        detached = detached.or((trunks.detached > 0).then_some((50 * step, trunks.detached, trunks.channels)));
     }
-    assert_eq!(detached_ms, Some(350));
+    assert_eq!(detached, Some((300, 1, 1)));
 }
