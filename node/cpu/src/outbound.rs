@@ -151,7 +151,7 @@ impl Lane {
 }
 
 /// Writes a slot if the rest of its message fits too.
-#[inline]
+#[inline(always)]
 fn push_slot(ring: &mut Producer<HeapRing>, slot: &Envelope) -> bool {
     let following = slot.slots_after() as u32;
     (ring.credit() > following || ring.free() > following) && ring.push(slot)

@@ -35,18 +35,19 @@ pub(crate) struct Cursor {
     end: u64,
 }
 
-/// A resident shard.
+/// A resident shard. What a message to a dense one reads is in the first line of the cache.
 #[derive(Debug)]
+#[repr(C, align(64))]
 pub(crate) struct Shard {
-    pub(crate) epoch: Epoch,
     /// Refuse the messages of clients until a gate marker comes (C3).
     pub(crate) gate_closed: bool,
     /// Actors it holds.
     pub(crate) live: u32,
-    actors_max: u32,
-    places: Places,
     blocks: Vec<Option<NonNull<u8>>>,
-    /// How many of them it has taken.
+    places: Places,
+    actors_max: u32,
+    pub(crate) epoch: Epoch,
+    /// How many blocks it has taken.
     blocks_taken: u64,
     charge: Charge,
     pub(crate) floor: u64,
@@ -183,6 +184,12 @@ impl Shard {
             Places::Dense { .. } => std::ptr::null(),
             Places::Hashed { table, .. } => table.home(mix64(key)),
         }
+    }
+
+    /// The start of its list of blocks, to be fetched.
+    #[inline]
+    pub(crate) fn blocks_line(&self) -> *const u8 {
+        self.blocks.as_ptr().cast()
     }
 
     /// Makes a slot for `key`, which the shard does not hold. The caller writes the state.

@@ -6,7 +6,7 @@ use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::{Envelope, ShardId, ShardIndex};
 
 use crate::columns::{FIELDS, mask};
-use crate::{Base, Block, Buffer, Bundle, Column, Destination, Layout, Run, Sharding};
+use crate::{Base, Block, Buffer, Bundle, Column, Destination, Layout, Run, Sharding, is_simple};
 
 /// The row of each message.
 trait Places: Iterator<Item = usize> + Clone {}
@@ -183,6 +183,61 @@ impl<'a, K: ExactSizeIterator<Item = u64> + Clone, P: Iterator<Item = &'a [u8]>>
     }
 }
 
+/// Finds the narrowest columns for some envelopes, and writes them.
+struct Packing {
+    first: [u64; FIELDS],
+    /// By field: the bits in which an envelope differs from the first. For the target, the bits of all offsets.
+    differs: [u64; FIELDS],
+    longest: usize,
+}
+
+impl Packing {
+    fn new(first: &Envelope) -> Self {
+        Self { first: Base::of(first).fields(), differs: [0; FIELDS], longest: 0 }
+    }
+
+    /// `offset` is its target's distance from the base key of its run.
+    #[inline(always)]
+    fn add(&mut self, envelope: &Envelope, offset: u64) {
+        let fields = Base::of(envelope).fields();
+        self.differs[0] |= offset;
+        (1..FIELDS).for_each(|field| self.differs[field] |= fields[field] ^ self.first[field]);
+        self.longest = self.longest.max(envelope.payload_len());
+    }
+
+    #[inline(always)]
+    fn write<'a>(
+        self,
+        envelopes: impl ExactSizeIterator<Item = &'a Envelope> + Clone,
+        places: impl Places,
+        offsets: impl Iterator<Item = u64> + Clone,
+    ) -> (Vec<u8>, Base, Layout) {
+        let (Self { first, mut differs, longest }, rows) = (self, envelopes.len());
+        // The other fields keep their differing low bytes, over a base of the common high ones. Timestamps always keep four, so
+        // that their base lasts for a minute.
+        differs[Column::Stamp as usize] |= u64::from(u32::MAX);
+        let layout = Layout::holding(differs, longest);
+        let base =
+            Base::from_fields(std::array::from_fn(|field| first[field] & !mask(layout.width(Column::ALL[field]))));
+        let mut bytes = columns_for(layout, rows);
+        for column in Column::ALL {
+            let (into, width) = (column_of(&mut bytes, layout, rows, column), layout.width(column));
+            let headers = envelopes.clone().map(Base::of);
+            match column {
+                Column::Target => scatter(into, width, places.clone(), offsets.clone()),
+                Column::Sender => scatter(into, width, places.clone(), headers.map(|header| header.from_key)),
+                Column::Stamp => scatter(into, width, places.clone(), headers.map(|header| header.hlc)),
+                Column::Sets => scatter(into, width, places.clone(), headers.map(|header| header.sets.into())),
+                Column::Kind => scatter(into, width, places.clone(), headers.map(|header| header.kind.into())),
+                Column::Payload => {
+                    scatter_payloads(into, width, places.clone(), envelopes.clone().map(|it| &it.payload[..]))
+                }
+            }
+        }
+        (bytes, base, layout)
+    }
+}
+
 /// Sorts envelopes by destination. It keeps its tables between calls.
 #[derive(Debug, Default)]
 pub struct Sorter {
@@ -203,8 +258,8 @@ impl Sorter {
         mean_run_min: usize,
         destination: impl Fn(&Envelope) -> Option<(Destination, u64)>,
     ) -> Option<Bundle> {
-        let (rows, first) = (envelopes.len(), Base::of(envelopes.clone().next()?).fields());
-        let (groups_max, mut differs, mut longest) = (rows / mean_run_min.max(2), [0; FIELDS], 0);
+        let (rows, mut packing) = (envelopes.len(), Packing::new(envelopes.clone().next()?));
+        let groups_max = rows / mean_run_min.max(2);
         self.clear((2 * groups_max).next_power_of_two());
         for envelope in envelopes.clone() {
             let (destination, base_key) = destination(envelope)?;
@@ -215,37 +270,28 @@ impl Sorter {
             self.ends[group as usize] += 1;
             self.places.push(group);
             self.offsets.push(envelope.to_key - base_key);
-            let fields = Base::of(envelope).fields();
-            differs[0] |= envelope.to_key - base_key;
-            (1..FIELDS).for_each(|field| differs[field] |= fields[field] ^ first[field]);
-            longest = longest.max(envelope.payload_len());
+            packing.add(envelope, envelope.to_key - base_key);
         }
         begin_groups(&mut self.ends);
         self.places.iter_mut().for_each(|group| *group = next_row(&mut self.ends, *group));
 
-        // The other fields keep their differing low bytes, over a base of the common high ones. Timestamps always keep four, so
-        // that their base lasts for a minute.
-        differs[Column::Stamp as usize] |= u64::from(u32::MAX);
-        let layout = Layout::holding(differs, longest);
-        let base =
-            Base::from_fields(std::array::from_fn(|field| first[field] & !mask(layout.width(Column::ALL[field]))));
-        let (mut bytes, places) = (columns_for(layout, rows), listed(&self.places));
-        for column in Column::ALL {
-            let (into, width) = (column_of(&mut bytes, layout, rows, column), layout.width(column));
-            let headers = envelopes.clone().map(Base::of);
-            match column {
-                Column::Target => scatter(into, width, places.clone(), self.offsets.iter().copied()),
-                Column::Sender => scatter(into, width, places.clone(), headers.map(|header| header.from_key)),
-                Column::Stamp => scatter(into, width, places.clone(), headers.map(|header| header.hlc)),
-                Column::Sets => scatter(into, width, places.clone(), headers.map(|header| header.sets.into())),
-                Column::Kind => scatter(into, width, places.clone(), headers.map(|header| header.kind.into())),
-                Column::Payload => {
-                    scatter_payloads(into, width, places.clone(), envelopes.clone().map(|it| &it.payload[..]))
-                }
-            }
-        }
+        let (bytes, base, layout) = packing.write(envelopes, listed(&self.places), self.offsets.iter().copied());
         let groups = self.groups.iter().zip(&self.ends).map(|(&(destination, key), &end)| (destination, key, end));
         Some(bundle(bytes, base, layout, rows, groups))
+    }
+
+    /// The same if all are simple messages to one set, as one run for that set. Otherwise `None`.
+    pub fn mix<'a>(envelopes: impl ExactSizeIterator<Item = &'a Envelope> + Clone) -> Option<Bundle> {
+        let (rows, head) = (envelopes.len(), envelopes.clone().next()?);
+        let mut packing = Packing::new(head);
+        for envelope in envelopes.clone() {
+            if envelope.to_set != head.to_set || !is_simple(envelope) {
+                return None;
+            }
+            packing.add(envelope, envelope.to_key);
+        }
+        let (bytes, base, layout) = packing.write(envelopes.clone(), 0..rows, envelopes.map(|it| it.to_key));
+        Some(bundle(bytes, base, layout, rows, [(Destination::Set(head.to().set), 0, rows as u32)].into_iter()))
     }
 
     fn clear(&mut self, places: usize) {
@@ -319,6 +365,20 @@ mod tests {
                 assert_eq!(bundle.runs[0].1.layout().row_bytes(), key_bytes + length + first_ask.map_or(0, |_| 4));
             }
         }
+    }
+
+    #[test]
+    fn simple_messages_to_one_set_are_packed_in_their_order() {
+        let message = |row: u64| {
+            let (from, to) = (ActorId::new(SetId(1 + row as u16 % 2), row << 20), ActorId::new(SET, mix64(row) >> 30));
+            let payload = &mix64(row).to_le_bytes()[..row as usize % 9];
+            Envelope { hlc: (7 << 32) - 50 + row, ..Envelope::new(from, to, row as u16, Flags::NONE, payload).unwrap() }
+        };
+        let mut all: Vec<_> = (0..200).map(message).collect();
+        assert_sorted(&Sorter::mix(all.iter()).unwrap(), &all, |_| Destination::Set(SET));
+        all[150].to_set += 1;
+        all[50].set_flags(Flags::CONTROL);
+        assert!(Sorter::mix(all[100..].iter()).is_none() && Sorter::mix(all[..100].iter()).is_none());
     }
 
     #[test]

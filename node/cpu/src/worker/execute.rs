@@ -29,6 +29,11 @@ use crate::timers::Timer;
 /// staging sixteen at once: a burst of fetches fills the processor's miss buffers and then stands still.
 const AHEAD: u32 = 8;
 
+/// From so many shards on, their own fields do not stay in the cache, and finding an actor is a chain of three misses.
+const COLD_SHARDS_MIN: usize = 512;
+/// Those chains are followed for so many messages in one short loop, in which the processor overlaps them.
+const WARMED_AT_ONCE: u32 = 32;
+
 /// In the own lane this flag marks a fired timer; it is the next of `fired`.
 const FIRED: Flags = Flags::SPARE;
 
@@ -120,6 +125,7 @@ impl Core {
     ) -> u32 {
         let mut taken = first;
         let mut staged = [NOTHING; AHEAD as usize];
+        let mut warm_at = if self.sets.shards_most >= COLD_SHARDS_MIN { first } else { u32::MAX };
         for at in first..count.min(first + 2 * AHEAD) {
             self.stage_table(input.peek_ref(at));
         }
@@ -127,6 +133,10 @@ impl Core {
             staged[(at % AHEAD) as usize] = self.stage(input.peek_ref(at));
         }
         for at in first..count {
+            if at == warm_at {
+                warm_at += WARMED_AT_ONCE;
+                self.warm_shards(input, at + 2 * AHEAD..count.min(warm_at + 2 * AHEAD));
+            }
             if at + 2 * AHEAD < count {
                 self.stage_table(input.peek_ref(at + 2 * AHEAD));
                 // The worker has just written its ingress.
@@ -224,6 +234,19 @@ impl Core {
             return Staged { slot: Some(slot), ty: entry.ty, is_gate_open: !shard.gate_closed, folds };
         }
         NOTHING
+    }
+
+    /// Fetches the shards of these slots, and their lists of blocks.
+    #[inline(never)]
+    fn warm_shards(&self, input: &Consumer<HeapRing>, slots: Range<u32>) {
+        for envelope in slots.map(|at| input.peek_ref(at)) {
+            if let Some(entry) = self.sets.get(envelope.to_set)
+                && let Some(index) = entry.map.shard_of(envelope.to_key)
+                && let Some(shard) = entry.local[index.0 as usize].as_deref()
+            {
+                prefetch(shard.blocks_line());
+            }
+        }
     }
 
     /// Fetches the table entry that finding the actor will read.

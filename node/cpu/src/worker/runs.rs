@@ -107,7 +107,9 @@ impl Packer {
             true => is_simple(envelope).then_some((Destination::Set(SetId(envelope.to_set)), 0)),
             false => Destination::of(envelope, || shard_of(envelope)),
         };
-        if let Some(bundle) = self.sorter.sort(slots, MEAN_RUN_MIN, destination) {
+        let is_first_mixed = slots.clone().next().is_some_and(|first| is_mixed(first.to_set));
+        let mixed = if is_first_mixed { Sorter::mix(slots.clone()) } else { None };
+        if let Some(bundle) = mixed.or_else(|| self.sorter.sort(slots, MEAN_RUN_MIN, destination)) {
             // A port that is gone reads nothing.
             let _ = self.bundles.send((position, bundle));
         }
