@@ -506,11 +506,23 @@ impl Devices {
     }
 }
 
+/// Handlers read it themselves, and take every value but `off` as `auto`.
+const AVX2_SWITCH: &str = "RINGFLEET_CPU_AVX2";
+
+fn check_avx2_switch(value: Option<&std::ffi::OsStr>) -> Result<(), String> {
+    match &*value.unwrap_or_default().to_string_lossy() {
+        "" | "auto" | "off" => Ok(()),
+        other => Err(format!("{AVX2_SWITCH} is `{other}`; it can be auto or off")),
+    }
+}
+
 impl Starter {
     fn start_threads(&self, cpu: &CpuDeviceConfig, index: usize) -> Result<StartedDevice, NodeError> {
         let types: Vec<_> = self.types.iter().collect();
         let index = device_index(index);
         let device = if self.env.has_threads() {
+            check_avx2_switch(std::env::var_os(AVX2_SWITCH).as_deref())
+                .map_err(|reason| NodeError::Device { index: index.0, reason })?;
             CpuDevice::start(cpu, &types, self.env.clock())
         } else {
             CpuDevice::start_tasks(&self.env, cpu, &types)
@@ -730,6 +742,13 @@ mod tests {
     use ringfleet_gpu::process::{GpuConfig, Mismatch};
 
     use super::*;
+
+    #[test]
+    fn a_wrong_value_of_the_avx2_switch_is_refused() {
+        let check = |value: Option<&str>| check_avx2_switch(value.map(AsRef::as_ref));
+        assert_eq!([None, Some(""), Some("auto"), Some("off")].map(check), [const { Ok(()) }; 4]);
+        assert_eq!(check(Some("0")).unwrap_err(), "RINGFLEET_CPU_AVX2 is `0`; it can be auto or off");
+    }
 
     #[test]
     fn a_suspect_member_is_left_out_of_its_group() {
