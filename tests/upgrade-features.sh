@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Upgrades a cluster of release 5e14d803 one process at a time with its rules held, and rolls it back. Then upgrades it to rules 4,
 # after which only nodes can go back. After each stage both builds' CLIs add to, and check,
-# text keys with a producer, a durable topic and its sink, a wide actor, tables, provenance, a tenant and the audit log, in an encrypted store.
+# text keys with a producer, a durable topic and its sink, a wide actor, tables, provenance, a tenant, the audit log and a set of many shards, in an encrypted store.
 # Usage: tests/upgrade-features.sh OLD_BINARY NEW_BINARY [FIRST_PORT]
 set -euo pipefail
 old=$(realpath "$1") new=$(realpath "$2") port=${3:-21600} coordinators=3
@@ -13,10 +13,18 @@ expect() {
     ctl -o json "${@:3}" | tr -d ' ' >answer.json
     [[ $(grep -cE "$2" answer.json) == "$1" ]] || { echo "${*:3}: expected $1 of $2 in $(<answer.json)" && false; }
 }
+# A new set with enough shards for trunks, which only the new build has. Each of its 100 keys gets 1,000 messages.
+many_shards() {
+    manifest ActorSet spread 'type: counter, shards: 64' | ctl apply -f - >/dev/null
+    ctl load spread Add spread.csv >/dev/null
+    expect 100 '"adds":1000\b' export spread
+    ctl delete spread >/dev/null
+}
 check() {
     for cli in "$old" "$new"; do
         work
         archive
+        many_shards
         expect 50 "\"key\":\"user-[0-9]+\".*\"total\":$rounds," export named
         expect 1 "\"total\":$rounds\b" --context ann ask orders 7 Read
         expect 1 "\"times\":$rounds\b" ask swarm 1 StirredAsked
@@ -33,6 +41,7 @@ check() {
     echo "ok: $1"
 }
 rules() { curl -fsS --noproxy '*' "http://$(addr c1)/metrics" | grep -x "ringfleet_coordinator_rules_version $1" >/dev/null; }
+has_used_trunks() { curl -fsS --noproxy '*' "http://$(addr "$1")/metrics" | grep '^ringfleet_agent_trunk_messages_total [1-9]'; }
 # replace NAME SIGNAL BUILD [FLAG...]: restarts a process with that build. A message just before it is in no checkpoint.
 replace() {
     cli=$old
@@ -49,6 +58,7 @@ cli=$old replaced=0
 create c1 c2 c3 n1 n2
 declare_all
 touch audit.jsonl
+awk 'BEGIN { print "key,amount"; for (row = 0; row < 100000; row++) print row % 100 ",1" }' >spread.csv
 check "the release"
 replace c1 TERM "$new" --rules-newest 3
 replace c2 TERM "$new" --rules-newest 3
@@ -56,6 +66,7 @@ check "two coordinators upgraded"
 replace c3 TERM "$new" --rules-newest 3
 replace n1 TERM "$new"
 check "all coordinators upgraded, and one node by migration"
+retry has_used_trunks n1
 replace n2 KILL "$new"
 check "the other node upgraded after a crash"
 rules 3

@@ -1,6 +1,7 @@
 //! Messages between coordinators and everybody: requests, replies, messages of the Raft group, identities.
 
 use ringfleet_link::{ClusterCa, PeerId, Role as LinkRole, Validity};
+use ringfleet_proto::control::change::MigrationChange;
 use ringfleet_proto::control::codec::to_previous;
 use ringfleet_proto::control::document::{FailurePolicy, OnFailure};
 use ringfleet_proto::control::tenants::PageCall;
@@ -141,6 +142,15 @@ fn node_replies() -> Vec<NodeReply> {
         NodeReply::Answer(NodeAnswer::Joined(Joined { node: 1, incarnation: 2, lease_ms: 3, index: 4 })),
         NodeReply::Answer(NodeAnswer::View(view())),
         NodeReply::Answer(NodeAnswer::ViewChanged(change())),
+        NodeReply::Answer(NodeAnswer::MigrationsChanged {
+            migrations: MigrationChange {
+                started: view().migrations,
+                phases: vec![(8, ringfleet_proto::control::MigrationPhase::Committed)],
+                ended: vec![6, 7],
+                digest: 9,
+            },
+            change: change(),
+        }),
         NodeReply::Answer(NodeAnswer::Quarantined {
             offset_ms: 312,
             clock: ClockReading { coordinator: 9, wall_ms: 1, held_us: 2, base_ms: Some(-3) },

@@ -8,6 +8,7 @@ mod model;
 mod packages;
 mod rights;
 mod sinks;
+mod trunks;
 
 use std::fs;
 use std::path::Path;
