@@ -51,11 +51,12 @@ RUN python3 -m pip install --no-cache-dir --no-deps --target /wheel "nvidia-cuda
     && rm -r /wheel
 
 # Of NVSHMEM only the host library and its bootstrap over sockets: the GPUs of a group are in one machine.
+# This wheel is under Apache-2.0. Older ones carry the CUDA licence, which does not allow passing NVSHMEM on.
 FROM ${PYTHON} AS nvshmem
-ARG NVSHMEM_VERSION=3.4.5
+ARG NVSHMEM_VERSION=3.9.1
 RUN python3 -m pip install --no-cache-dir --no-deps --target /wheel "nvidia-nvshmem-cu13==${NVSHMEM_VERSION}" \
     && mkdir /nvshmem \
-    && mv /wheel/nvidia/nvshmem/lib/libnvshmem_host.so.* /wheel/nvidia/nvshmem/lib/nvshmem_bootstrap_uid.so.* \
+    && mv /wheel/nvidia/nvshmem/lib/libnvshmem_host.so.3 /wheel/nvidia/nvshmem/lib/nvshmem_bootstrap_uid.so.3 \
         /wheel/*.dist-info/licenses/* /nvshmem \
     && rm -r /wheel
 
@@ -83,6 +84,7 @@ ENTRYPOINT ["/usr/local/bin/ringfleet"]
 CMD ["--help"]
 
 FROM runtime AS cuda
+LABEL org.opencontainers.image.licenses="Apache-2.0 AND LicenseRef-NVIDIA-Proprietary"
 COPY --from=nvrtc /nvrtc/ /opt/nvrtc/
 COPY --from=nvshmem /nvshmem/ /opt/nvshmem/
 COPY --from=kernels /kernels/ /opt/ringfleet/kernels/
