@@ -94,7 +94,7 @@ def cluster(args: argparse.Namespace) -> Figures:
     long, short = (rows[row]["bytes_per_second"] / MIB for row in ("long", "short"))
     yield Figure("Payload of 256-byte messages", long, "MiB/s", "32-byte messages", short)
     for name, field in [("median", "p50_us"), ("p99", "p99_us")]:
-        yield Figure(f"Time of an ask at 10,000/s, {name}", rows["latency"][field], "µs", "bare QUIC", rows["quic-paced"][field])
+        yield Figure(f"Time of an ask at 10,000/s, {name}", rows["latency"][field], "µs", "paced QUIC", rows["quic-paced"][field])
 
 
 def durability(args: argparse.Namespace) -> Figures:
