@@ -322,11 +322,13 @@ pub enum CommandError {
     Archive(#[source] encoding::Error),
 }
 
+// The codecs are `#[inline]` for the same reason as those of snapshots.
 impl Command {
     /// The command as bytes, for the log.
     ///
     /// # Errors
     /// [`CommandError::Archive`].
+    #[inline]
     pub fn to_bytes(&self) -> Result<Vec<u8>, CommandError> {
         let body = encoding::write(self, INFLATED_BYTES_MAX).map_err(CommandError::Archive)?;
         Ok(with_header(RECORD_MAGIC, &body))
@@ -337,6 +339,7 @@ impl Command {
     /// A join may lose its newer fields: the node then counts as one of that release.
     #[doc(hidden)]
     #[must_use]
+    #[inline]
     pub fn to_archive(&self) -> Option<Vec<u8>> {
         let bytes = with_header(ARCHIVE_MAGIC, &encoding::write_archive(Root::Command, self).ok()?);
         let is_join = matches!(self.body, CommandBody::Join { .. });
@@ -356,6 +359,7 @@ impl Command {
     ///
     /// # Errors
     /// Every variant of [`CommandError`].
+    #[inline]
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CommandError> {
         let rest =
             bytes.strip_prefix(&RECORD_MAGIC).or(bytes.strip_prefix(&ARCHIVE_MAGIC)).ok_or(CommandError::Magic)?;

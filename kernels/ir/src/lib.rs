@@ -31,31 +31,55 @@
 //! float that is stored into a struct, an array or a tuple is canonical if it is a NaN.
 //!
 //! Deliberately absent: recursion, pointers, allocation, and any operation whose result depends on the machine.
+//!
+//! The macros need only trees and tables, so their copy of this crate goes without the feature `compiler`.
+
+#![cfg_attr(not(feature = "compiler"), allow(dead_code, unused_imports))]
 
 mod analysis;
+#[cfg(feature = "compiler")]
 #[doc(hidden)]
 pub mod backend;
 pub mod bounded;
 pub mod ctx;
+#[cfg(feature = "compiler")]
 pub mod cuda;
 pub mod externals;
 pub mod fault;
 pub mod floats;
+#[cfg(feature = "compiler")]
 pub mod infer;
+#[cfg(feature = "compiler")]
 pub mod interp;
+#[cfg(feature = "compiler")]
 pub mod lower;
+#[cfg(feature = "compiler")]
 #[doc(hidden)]
 pub mod package;
 pub mod parallel;
 pub mod program;
 pub mod raw;
 pub mod scalar;
+#[cfg(feature = "compiler")]
 pub mod show;
 #[doc(hidden)]
 pub mod summaries;
 pub mod tables;
 pub mod ty;
+#[cfg(feature = "compiler")]
 pub mod verify;
+
+// The table of calls refers to these, directly or not. Of a private module, rustc generates only the code that is reached.
+#[cfg(not(feature = "compiler"))]
+mod cuda;
+#[cfg(not(feature = "compiler"))]
+mod infer;
+#[cfg(not(feature = "compiler"))]
+mod interp;
+#[cfg(not(feature = "compiler"))]
+mod show;
+#[cfg(not(feature = "compiler"))]
+mod verify;
 
 pub use externals::Externals;
 pub use program::Program;
@@ -116,6 +140,7 @@ pub struct Source<'a> {
 ///
 /// # Errors
 /// What native code can do and a program cannot, with the line.
+#[cfg(feature = "compiler")]
 pub fn build(source: Source<'_>) -> Result<Program, Error> {
     let program = lower::lower(source)?;
     verify::verify(&program)?;

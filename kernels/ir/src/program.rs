@@ -678,6 +678,7 @@ impl Program {
 
     /// The program as bytes.
     #[must_use]
+    #[cfg(feature = "compiler")]
     pub fn to_bytes(&self) -> Vec<u8> {
         // A program is made of numbers, texts and lists: there is nothing that cannot be written.
         postcard::to_stdvec(self).unwrap_or_default()
@@ -687,6 +688,7 @@ impl Program {
     ///
     /// # Errors
     /// What is wrong with it.
+    #[cfg(feature = "compiler")]
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, crate::Error> {
         if bytes.len() > crate::verify::BYTES_MAX {
             return Err(crate::Error::new(0, format!("a program has at most {} bytes", crate::verify::BYTES_MAX)));

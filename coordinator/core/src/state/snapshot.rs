@@ -185,11 +185,14 @@ impl<'de> Deserialize<'de> for ClusterState {
     }
 }
 
+// `#[inline]` leaves serde's code to the caller's crate, which compiles it faster than this fully optimised one, and shares much of it
+// with `ringfleet-control`.
 impl ClusterState {
     /// The state as bytes. Equal states give equal bytes.
     ///
     /// # Errors
     /// [`SnapshotError::Archive`].
+    #[inline]
     pub fn to_snapshot(&self) -> Result<Vec<u8>, SnapshotError> {
         let stored = Stored::from(self);
         let (version, archive) = if self.rules == Rules::V1 {
@@ -211,6 +214,7 @@ impl ClusterState {
     ///
     /// # Errors
     /// Every variant of [`SnapshotError`].
+    #[inline]
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, SnapshotError> {
         let Some((header, body)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
             return Err(SnapshotError::Magic);
