@@ -1,6 +1,6 @@
 //! Uploaded types on CPU nodes: their speed against linked ones, the time and the gap of a switch, and memory over many switches.
 //!
-//! `cargo bench -p ringfleet-tests --bench packages [-- speed|switch|memory]`. `RINGFLEET_UNDER_TEST` names
+//! `cargo bench -p ringfleet-tests --bench packages [-- speed|switch|memory] [--json]`. `RINGFLEET_UNDER_TEST` names
 //! another binary to measure, such as a release's `ringfleet`.
 
 #![allow(clippy::print_stdout, reason = "it is a report")]
@@ -19,8 +19,14 @@ use ringfleet_proto::control::Keys;
 use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 use ringfleet_tests::tills::{KEYS, Read, Total};
 use ringfleet_tests::uploads::put;
+use serde_json::{Value, json};
 
 const ACCOUNTS: u32 = 100_000;
+
+/// Prints a line of the report, as text or with `--json` as an object.
+fn report(text: &str, object: &Value) {
+    if std::env::args().any(|arg| arg == "--json") { println!("{object}") } else { println!("{text}") }
+}
 
 async fn start(env: &Env, nodes: u16) -> Result<TestCluster> {
     let binary = std::env::var("RINGFLEET_UNDER_TEST");
@@ -111,7 +117,8 @@ async fn speed(env: &Env) -> Result<()> {
         let bank = ("bank", bank_rate(env, true).await?, bank_rate(env, false).await?);
         let txmon = ("txmon", txmon_rate(env, true).await?, txmon_rate(env, false).await?);
         for (name, uploaded, linked) in [bank, txmon] {
-            println!("{name}: uploaded {uploaded:.0}/s, linked {linked:.0}/s, {:.2}x", uploaded / linked);
+            let text = format!("{name}: uploaded {uploaded:.0}/s, linked {linked:.0}/s, {:.2}x", uploaded / linked);
+            report(&text, &json!({"row": name, "uploaded": uploaded, "linked": linked}));
         }
     }
     Ok(())
@@ -158,7 +165,9 @@ async fn switch(env: &Env) -> Result<()> {
         [("put to first new answer", firsts), ("longest gap", gaps), ("without a switch", quiet_gaps)]
     {
         times.sort();
-        println!("{what}: median {:.1?}, worst {:.1?}", times[times.len() / 2], times[times.len() - 1]);
+        let [median, worst] = [times.len() / 2, times.len() - 1].map(|at| times[at].as_secs_f64() * 1e3);
+        let text = format!("{what}: median {median:.1} ms, worst {worst:.1} ms");
+        report(&text, &json!({"row": what, "median_ms": median, "worst_ms": worst}));
     }
     cluster.stop().await
 }
@@ -171,7 +180,8 @@ async fn memory(env: &Env) -> Result<()> {
             let pid = cluster.local.process("n1")?.pid.context("a running node")?;
             let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
             let resident = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).context("its memory")?;
-            println!("after {count} deployments the node has {}", resident.trim());
+            let text = format!("after {count} deployments the node has {}", resident.trim());
+            report(&text, &json!({"row": "memory", "deployments": count, "resident": resident.trim()}));
         }
     }
     cluster.stop().await

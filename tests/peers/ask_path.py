@@ -33,14 +33,14 @@ class Event:
 
 # Each step, and the event that ends it. The generator's threads are `pacer` and `bench`.
 STEPS: dict[str, Callable[[Event], bool]] = {
-    "timer to caller": lambda event: event.runs("bench"),
-    "caller to client runtime": lambda event: event.runs("ringfleet"),
-    "client sends": lambda event: event.name == "sys_enter_sendmsg",
-    "packet to node": lambda event: event.name == "sys_enter_recvmmsg",
-    "node answers": lambda event: event.name == "sys_enter_sendmsg",
-    "packet to client": lambda event: event.name == "sys_enter_recvmmsg",
-    "client receives": lambda event: event.wakes("bench"),
-    "client runtime to caller": lambda event: event.runs("bench"),
+    "The generator's timer wakes the caller": lambda event: event.runs("bench"),
+    "The ask reaches the client's runtime": lambda event: event.runs("ringfleet"),
+    "The session packs and encrypts it": lambda event: event.name == "sys_enter_sendmsg",
+    "The packet reaches the node's runtime": lambda event: event.name == "sys_enter_recvmmsg",
+    "The agent admits it, runs the handler and encrypts the reply": lambda event: event.name == "sys_enter_sendmsg",
+    "The reply reaches the client's runtime": lambda event: event.name == "sys_enter_recvmmsg",
+    "The session decrypts it and ends the ask": lambda event: event.wakes("bench"),
+    "The caller runs again": lambda event: event.runs("bench"),
 }
 
 
@@ -80,6 +80,16 @@ def asks(events: list[Event]) -> Iterator[list[tuple[float, int]]]:
                     break
 
 
+def medians(row: str, events: list[Event]) -> dict[str, tuple[float, float]]:
+    """The median time and wake-ups of each step, and of the whole ask."""
+    found = list(asks(events))
+    if len(found) < RATE / 2:
+        raise SystemExit(f"only {len(found)} asks of {row} could be followed; use an idle machine")
+    steps = dict(zip(STEPS, zip(*found, strict=True), strict=True))
+    steps["The whole ask"] = tuple((sum(us for us, _ in ask), sum(woken for _, woken in ask)) for ask in found)
+    return {name: (statistics.median(us for us, _ in step), statistics.median(woken for _, woken in step)) for name, step in steps.items()}
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", help="a release build of ringfleet")
@@ -87,12 +97,9 @@ def main() -> None:
         traces, report = trace(parser.parse_args().binary, Path(folder))
     print(report)
     for row, events in traces.items():
-        found = list(asks(events))
-        if len(found) < RATE / 2:
-            raise SystemExit(f"only {len(found)} asks of {row} could be followed; use an idle machine")
-        print(f"{row}, medians of {len(found)} asks: {statistics.median(sum(us for us, _ in ask) for ask in found):.0f} us")
-        for name, step in zip(STEPS, zip(*found, strict=True), strict=True):
-            print(f"  {name:26}{statistics.median(us for us, _ in step):5.0f} us, {statistics.median(woken for _, woken in step):.0f} woken")
+        print(row)
+        for name, (us, woken) in medians(row, events).items():
+            print(f"  {name:62}{us:5.0f} us, {woken:.0f} woken")
 
 
 if __name__ == "__main__":

@@ -5,15 +5,19 @@ import importlib
 import json
 import os
 import subprocess
+import sys
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from statistics import median
 from typing import Any
 
+import ask_path
 import compare
 import flink_peer
 import graph
+import message_cost
 import numpy as np
 import score
 from compare import bench
@@ -21,11 +25,23 @@ from figure_tables import Figure
 from workload import PeerError
 
 MIB = 1 << 20
+PYTHON_TESTS = Path(__file__).resolve().parents[2] / "ctl/python/tests"
 Figures = Iterator[Figure]
 
 
 def by(field: str, rows: list[dict[str, Any]]) -> dict[Any, dict[str, Any]]:
     return {row[field]: row for row in rows}
+
+
+def json_lines(*command: str | Path) -> list[Any]:
+    """What a program prints with `--json`. Other lines are those of a peer."""
+    lines = subprocess.check_output([*command, "--json"], text=True).splitlines()
+    return [json.loads(line) for line in lines if line.startswith(('{"', '[{"', '[["'))]
+
+
+def from_python(args: argparse.Namespace, script: str, *parts: str) -> Figures:
+    (rows,) = json_lines(sys.executable, PYTHON_TESTS / script, args.ringfleet, *parts)
+    return (Figure(*row) for row in rows)
 
 
 def applications(args: argparse.Namespace) -> Figures:
@@ -97,6 +113,25 @@ def cluster(args: argparse.Namespace) -> Figures:
         yield Figure(f"Time of an ask at 10,000/s, {name}", rows["latency"][field], "µs", "paced QUIC", rows["quic-paced"][field])
 
 
+def shards(args: argparse.Namespace) -> Figures:
+    names = {"link": "Node to node", "tells": "Client tells", "batched-asks": "`ask_many`"}
+    timed = {count: by("row", bench(args, "cluster", "--rows", ",".join(names), "--shards", count, "--duration", "3s")["rows"]) for count in (8, 4096)}
+    for row, name in names.items():
+        many, few = (timed[count][row]["node_cpu_seconds_per_million"] * 1000 for count in (4096, 8))
+        yield Figure(f"{name}: CPU time of the nodes", many, "ns", "8 shards", few)
+    counted = message_cost.by_shards(message_cost.arguments([args.ringfleet]))
+    for row, name in names.items():
+        yield Figure(f"{name}: sender and receiver", counted[4096][row], "instructions", "8 shards", counted[8][row])
+
+
+def ask(args: argparse.Namespace) -> Figures:
+    with tempfile.TemporaryDirectory() as folder:
+        traces, _ = ask_path.trace(args.ringfleet, Path(folder))
+    ours, bare = (ask_path.medians(row, traces[row]) for row in ("latency", "quic-paced"))
+    for step, (us, _) in ours.items():
+        yield Figure(step, us, "µs", "bare QUIC", bare[step][0])
+
+
 def durability(args: argparse.Namespace) -> Figures:
     volatile, *durable = bench(args, "durability", "--duration", "20s")
     for run in durable:
@@ -138,13 +173,39 @@ def pipelines(args: argparse.Namespace) -> Figures:
     flight = by("operation", bench(args, "flight")["rows"])
     yield against_its_baseline(flight["Flight DoPut"], "Flight `DoPut`", "`tell_columns`")
     yield against_its_baseline(flight["Flight DoGet"], "Flight `DoGet`", "the client's `export`")
-    small, large, _, avro = json.loads(subprocess.check_output([args.bench_kafka, "--json"]))
-    for name, row in (("Avro", avro), ("JSON", large)):
-        yield Figure(f"Kafka source, {name}", row["per_second"], "records/s", "bare consumer", row["bare_per_second"])
-    yield Figure("Its peak memory", large["peak_kib"] / 1024, "MiB", "a tenth of the records", small["peak_kib"] / 1024)
     for row in bench(args, "topics", "--duration", "5s"):
         name = f"A durable topic that gets one message in {row['one_in']}"
         yield Figure(name, row["durable"]["tells_per_second"], "tells/s", "live topic", row["baseline_tells_per_second"])
+
+
+def kafka(args: argparse.Namespace) -> Figures:
+    ((_, text, small, avro),) = json_lines(args.bench_kafka)
+    for name, row in (("JSON", text), ("Avro", avro)):
+        yield Figure(f"Kafka source, 10 M {name} records", row["per_second"], "records/s", "bare consumer", row["bare_per_second"])
+    yield Figure("Its peak memory, Avro", avro["peak_kib"] / 1024, "MiB", "a tenth of the records", small["peak_kib"] / 1024)
+    (sums,) = json_lines(args.bench_kafka, "--flink")
+    for name, field, unit in [
+        ("Kafka to actors to Kafka, exactly once", "per_cpu_second", "records per CPU second"),
+        ("The same by the clock", "per_second", "records/s"),
+    ]:
+        yield Figure(name, sums["ringfleet"][field], unit, "Flink", sums["flink"][field])
+
+
+def uploaded(args: argparse.Namespace) -> Figures:
+    lines = json_lines(args.bench_packages, "--bench", "speed", "switch")
+    for name, unit in [("bank", "transfers"), ("txmon", "events")]:
+        ours, linked = (median(line[field] for line in lines if line["row"] == name) for field in ("uploaded", "linked"))
+        yield Figure(f"`{name}`, uploaded", ours, f"{unit} per CPU second", "linked", linked)
+    rows = by("row", lines)
+    yield Figure("`actor put` to the first new answer, three nodes", rows["put to first new answer"]["median_ms"], "ms")
+    for name in ("median", "worst"):
+        gap, quiet = (rows[row][f"{name}_ms"] for row in ("longest gap", "without a switch"))
+        yield Figure(f"Longest gap between answers in a switch, {name} of 20", gap, "ms", "no switch", quiet)
+    yield from from_python(args, "bench_actors.py")
+
+
+def windows(args: argparse.Namespace) -> Figures:
+    return from_python(args, "bench_features.py", "live", "backfill", "sql")
 
 
 def tenants(args: argparse.Namespace) -> Figures:
@@ -172,5 +233,8 @@ def tracing(args: argparse.Namespace) -> Figures:
 
 SECTIONS: dict[str, Callable[[argparse.Namespace], Figures]] = {
     section.__name__: section
-    for section in (applications, simulations, scoring, peers, cluster, durability, migration, files, pipelines, tenants, tracing)
+    for section in (
+        *(applications, simulations, scoring, peers, cluster, shards, ask, durability),
+        *(migration, files, pipelines, kafka, uploaded, windows, tenants, tracing),
+    )
 }

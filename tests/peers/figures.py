@@ -7,6 +7,7 @@ are discarded. The page changes only when every section has all its runs.
 import argparse
 import json
 import os
+import shutil
 import subprocess
 import sys
 from concurrent.futures import ProcessPoolExecutor
@@ -28,17 +29,27 @@ def git(*words: str) -> str:
     return subprocess.check_output(["git", *words], cwd=ROOT, text=True).strip()
 
 
-def build() -> tuple[str, str]:
-    """The commit's `ringfleet` with every feature, and the Kafka benchmark."""
-    if changed := git("status", "--porcelain", "--", "*.rs", "*.cu", "*.cuh", "*.toml", "*.lock"):
+def install() -> str:
+    """Builds the wheel of a release from this commit, and puts it on the Python path of child processes. Returns its `ringfleet`."""
+    if changed := git("status", "--porcelain", "--", "*.rs", "*.cu", "*.cuh", "*.toml", "*.lock", "ctl/python/python"):
         sys.exit(f"error: figures are those of a commit, but these files differ from it:\n{changed}")
-    targets = ["-p", "ringfleet", "-p", "ringfleet-tests", "--bin", "ringfleet", "--test", "bench-kafka"]
-    # The benchmark's crate links the simulator, which nothing here runs.
-    options = ["--features", "ringfleet-tests/pipeline", "--config", "profile.release.package.ringfleet-sim.opt-level=0"]
-    command = ["cargo", "build", "--release", *targets, *options, "--message-format=json-render-diagnostics"]
+    folder = ROOT / os.getenv("CARGO_TARGET_DIR", "target") / "figures"
+    shutil.rmtree(folder, ignore_errors=True)
+    os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    subprocess.run([ROOT / "deploy/release/build.sh", folder / "release"], check=True)
+    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]
+    subprocess.run([*pip, "--target", folder, *folder.glob("release/*.whl")], check=True)
+    os.environ["PYTHONPATH"] = str(folder)
+    return str(folder / "bin/ringfleet")
+
+
+def build_drivers() -> dict[str, str]:
+    """The benchmarks that are test programs, by name. They share the build of the tests, and optimise the bare Kafka consumer."""
+    targets = ["--workspace", "--features", "ringfleet-tests/pipeline,ringfleet-api-tests/actix", "--test", "bench-kafka", "--bench", "packages"]
+    options = [f"--config=profile.dev.package.{name}.opt-level=3" for name in ("rdkafka", "ringfleet-tests")]
+    command = ["cargo", "build", *targets, *options, "--message-format=json-render-diagnostics"]
     messages = map(json.loads, subprocess.check_output(command, cwd=ROOT).splitlines())
-    programs = {message["target"]["name"]: message["executable"] for message in messages if message.get("executable")}
-    return programs["ringfleet"], programs["bench-kafka"]
+    return {message["target"]["name"]: message["executable"] for message in messages if message.get("executable")}
 
 
 def origin() -> dict[str, Any]:
@@ -52,7 +63,7 @@ def measure(section: str, args: argparse.Namespace) -> list[Figure]:
 
 def write_page(results: dict[str, Any], runs: int) -> None:
     blocks = {name: table([[Figure(*row) for row in run] for run in saved[-runs:]]) for name, saved in results["sections"].items()}
-    method = "A release build of commit {commit}, on {cores} cores ({processor}).".format(**results["origin"])
+    method = "The wheel of commit {commit}, on {cores} cores ({processor}).".format(**results["origin"])
     blocks["origin"] = f"{method} Runs of each row: {runs}.\n"
     PAGE.write_text(filled(PAGE.read_text(encoding="utf-8"), blocks), encoding="utf-8")
     subprocess.run([sys.executable, ROOT / "docs/plots/draw.py"], check=True)
@@ -63,9 +74,10 @@ def main() -> None:
     parser.add_argument("--runs", type=compare.positive, default=3, help="runs of each section (default: 3)")
     parser.add_argument("--only", nargs="+", choices=SECTIONS, default=list(SECTIONS), help="measure only these sections now")
     options = parser.parse_args()
-    ringfleet, bench_kafka = build()
+    ringfleet, drivers = install(), build_drivers()
+    os.environ["RINGFLEET_UNDER_TEST"] = os.environ["RINGFLEET_TEST_BINARY"] = ringfleet
     args = compare.arguments(["--ringfleet", ringfleet, "--events", "1000000"])
-    args.bench_kafka = bench_kafka
+    args.bench_kafka, args.bench_packages = drivers["bench-kafka"], drivers["packages"]
     results = json.loads(RESULTS.read_text(encoding="utf-8")) if RESULTS.exists() else {}
     if results.get("origin") != origin():
         results = {"origin": origin(), "sections": {}}

@@ -137,7 +137,7 @@ def measure(options: argparse.Namespace, shards: int, folder: Path) -> dict[str,
     return figures
 
 
-def main() -> None:
+def arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", help="a release build of ringfleet")
     parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS))
@@ -145,10 +145,18 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=4, help="how long each row is counted")
     parser.add_argument("--warm-up", type=int, default=14, help="seconds that each row runs longer than that")
     parser.add_argument("--keep", type=Path, help="a folder that keeps callgrind's profiles")
-    options = parser.parse_args()
+    return parser.parse_args(words)
+
+
+def by_shards(options: argparse.Namespace) -> dict[int, dict[str, float]]:
     hide_auxiliary_vector()
     with tempfile.TemporaryDirectory() as temporary:
-        runs = {shards: measure(options, shards, options.keep or Path(temporary)) for shards in options.shards}
+        return {shards: measure(options, shards, options.keep or Path(temporary)) for shards in options.shards}
+
+
+def main() -> None:
+    options = arguments(sys.argv[1:])
+    runs = by_shards(options)
     print("row shards instructions_per_message ratio")
     ratios = []
     for row in options.rows:

@@ -1,4 +1,4 @@
-"""Measures Python actors: bench_actors.py RINGFLEET_BINARY [txmon] [fraud] [edit].
+"""Measures Python actors: bench_actors.py RINGFLEET_BINARY [txmon] [fraud] [edit] [--json].
 
 Use release builds of the binary and the wheel, on an idle machine: CPU time is that of all its processes. `fraud` needs bytewax and ray.
 """
@@ -7,16 +7,21 @@ import collections
 import contextlib
 import dataclasses
 import itertools
+import json
 import os
 import statistics
 import sys
 import time
+from pathlib import Path
 
 import ledger
 import numpy as np
 import pandas as pd
 import ringfleet as rf
 from oracle import load
+
+sys.path.append(str(Path(__file__).parents[3] / "tests/peers"))
+from figure_tables import Figure, table
 
 RUNS = 3
 EVENTS, CARDS, BATCH = 1_000_000, 25_000, 50_000
@@ -39,11 +44,20 @@ def cluster():
     return rf.LocalCluster(workers=1, devices="cpu", binary=sys.argv[1])
 
 
-def report(what, count, ours, others):
-    rate = count / statistics.median(ours)
+def rates(what, count, ours, others):
     for name, seconds in others.items():
-        theirs = count / statistics.median(seconds)
-        print(f"{what}: {rate:,.0f} per CPU second, {name} {theirs:,.0f}, {rate / theirs:.2f}x")
+        yield Figure(
+            what, count / statistics.median(ours), "events per CPU second", name, count / statistics.median(seconds)
+        )
+
+
+def main(*parts):
+    """Runs the parts that the command line names, or all, and prints their figures."""
+    names = [it for it in sys.argv[2:] if it != "--json"]
+    if unknown := set(names) - {part.__name__ for part in parts}:
+        sys.exit(f"there is no part named {', '.join(sorted(unknown))}")
+    figures = [it for part in parts if part.__name__ in names or not names for it in part()]
+    print(json.dumps([dataclasses.astuple(it) for it in figures]) if "--json" in sys.argv else table([figures]))
 
 
 def post(postings, is_python, has_model):
@@ -74,11 +88,11 @@ def txmon():
         if any(states != runs[0][0] for states, _ in runs):
             sys.exit("the accounts differ")
         seconds = [it for _, it in runs]
-        report(
-            f"txmon {'with' if has_model else 'without'} its model",
+        yield from rates(
+            f"`txmon.v2` in Python, {'with' if has_model else 'without'} its model",
             len(postings),
             seconds[::2],
-            {"Rust": seconds[1::2]},
+            {"linked Rust": seconds[1::2]},
         )
 
 
@@ -217,13 +231,13 @@ def fraud():
     )
     seconds = collections.defaultdict(list)
     for _ in range(RUNS):
-        found = {"Bytewax": with_bytewax(frame), "Ray": with_ray(frame)}
-        found["Ringfleet"] = with_ringfleet(frame, len(found["Ray"][0]))
+        found = {"Bytewax": with_bytewax(frame), "Ray with batches": with_ray(frame)}
+        found["Ringfleet"] = with_ringfleet(frame, len(found["Ray with batches"][0]))
         for name, (alerts, took) in found.items():
-            if sorted(alerts) != sorted(found["Ray"][0]):
+            if sorted(alerts) != sorted(found["Ray with batches"][0]):
                 sys.exit(f"the alerts of {name} differ")
             seconds[name].append(took)
-    report(f"fraud rule, {len(alerts):,} alerts", EVENTS, seconds.pop("Ringfleet"), seconds)
+    yield from rates("A fraud rule, from a DataFrame to alerts", EVENTS, seconds.pop("Ringfleet"), seconds)
 
 
 def edit():
@@ -234,7 +248,7 @@ def edit():
         for number in range(11):
             for name, text, cls in (
                 ("a small actor", source.format(number), "Actor"),
-                ("txmon", example.replace("fail(1)", f"fail({number})"), "Account"),
+                ("`txmon.v2`", example.replace("fail(1)", f"fail({number})"), "Account"),
             ):
                 began = time.perf_counter()
                 actor = load(text)[cls]
@@ -244,12 +258,8 @@ def edit():
                 if reply.fields.get("n", number) != number:
                     sys.exit("the old code has answered")
     for name, seconds in times.items():
-        print(
-            f"an edit of {name} to its first answer: median {statistics.median(seconds[1:]):.2f} s, worst {max(seconds[1:]):.2f} s"
-        )
+        yield Figure(f"An edit in Python to its first answer, {name}", statistics.median(seconds[1:]), "s")
 
 
 if __name__ == "__main__":
-    for part in (txmon, fraud, edit):
-        if part.__name__ in sys.argv[2:] or not sys.argv[2:]:
-            part()
+    main(txmon, fraud, edit)

@@ -1,10 +1,11 @@
-"""Measures windowed features: bench_features.py RINGFLEET_BINARY [live] [backfill] [sql] [nexmark].
+"""Measures windowed features: bench_features.py RINGFLEET_BINARY [live] [backfill] [sql] [nexmark] [--json].
 
 Use release builds on an idle machine. `live` needs apache-flink and bytewax, `nexmark` apache-flink, and the others duckdb.
 """
 
 import collections
 import csv
+import functools
 import json
 import math
 import random
@@ -18,9 +19,7 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 import ringfleet as rf
-from bench_actors import cluster, report, timed
-
-sys.path.append(str(Path(__file__).parents[3] / "tests/peers"))
+from bench_actors import Figure, cluster, main, rates, timed
 
 BUCKET_MS, BUCKETS, START_MS = 300_000, 12, 1_767_225_600_000
 TEN = "count(*) over w, sum(cents) over w, avg(cents) over w, min(cents) over w, max(cents) over w, "
@@ -95,6 +94,15 @@ class Live(Card):
         self.checksum += it.km_sum + it.km_mean + it.km_min + it.km_max + (it.km_variance if it.count > 1 else 0.0)
 
 
+def in_a_folder(part):
+    @functools.wraps(part)
+    def figures():
+        with tempfile.TemporaryDirectory() as scratch:
+            return list(part(Path(scratch)) or ())
+
+    return figures
+
+
 def events(count, cards, first=0):
     """A card pays in half of the buckets, at their start, so that the peers' exact windows have the same events."""
     rng, each = np.random.default_rng(first), cards // 2
@@ -163,6 +171,7 @@ def live_bytewax(path):
     return sum(it for _, it in found), seconds
 
 
+@in_a_folder
 def live(folder):
     frame = events(1_000_000, 20_000)
     frame.to_csv(folder / "named.csv", index=False)
@@ -175,7 +184,7 @@ def live(folder):
     if not all(math.isclose(total, runs["Ringfleet"][0][0], rel_tol=1e-9) for it in runs.values() for total, _ in it):
         sys.exit(f"the results differ: {runs}")
     seconds = {name: [took for _, took in it] for name, it in runs.items()}
-    report("ten features per event", len(frame), seconds.pop("Ringfleet"), seconds)
+    yield from rates("Ten windowed features per event, from CSV", len(frame), seconds.pop("Ringfleet"), seconds)
 
 
 def write_history(folder, millions):
@@ -187,7 +196,7 @@ def write_history(folder, millions):
 
 def by_clock(work):
     began = time.perf_counter()
-    return *timed(work), time.perf_counter() - began
+    return work(), time.perf_counter() - began
 
 
 def peak_mib(history, labels):
@@ -199,6 +208,7 @@ def peak_mib(history, labels):
     )
 
 
+@in_a_folder
 def backfill(folder):
     """Every event is a label too, and gets the features of the events before it."""
     import duckdb
@@ -211,20 +221,20 @@ def backfill(folder):
     def totals(table):
         return [np.nansum(column.to_numpy()) for column in pyarrow.table(table).columns]
 
-    ours, ours_cpu, ours_s = by_clock(lambda: rf.backfill(Card, {Pay: history}, Read, history, time="at_ms"))
+    ours, ours_s = by_clock(lambda: rf.backfill(Card, {Pay: history}, Read, history, time="at_ms"))
     ours = totals(ours)
-    theirs, theirs_cpu, theirs_s = by_clock(lambda: pyarrow.table(duckdb.sql(query)))
+    theirs, theirs_s = by_clock(lambda: pyarrow.table(duckdb.sql(query)))
     if not np.allclose(ours, totals(theirs), rtol=1e-9):
         sys.exit("the features differ")
-    print(
-        f"backfill of 10 M: {ours_s:.1f} s, DuckDB {theirs_s:.1f} s, {theirs_s / ours_s:.2f}x; per CPU second {theirs_cpu / ours_cpu:.2f}x"
-    )
+    yield Figure("Backfill of 10 M events, each also a label", 1e7 / ours_s, "events/s", "DuckDB", 1e7 / theirs_s)
     longer = write_history(folder / "100", 100)
     # The last label makes it run every event.
     pd.DataFrame({"key": range(100_000), "at_ms": 2 * START_MS}).to_parquet(labels := folder / "labels.parquet")
-    print(f"peak memory: {peak_mib(history, labels)} MiB for 10 M events, {peak_mib(longer, labels)} MiB for 100 M")
+    row = "Its peak memory at 100 M events, with 100,000 labels"
+    yield Figure(row, peak_mib(longer, labels), "MiB", "10 M events", peak_mib(history, labels))
 
 
+@in_a_folder
 def sql(folder):
     import duckdb
 
@@ -242,10 +252,11 @@ def sql(folder):
         theirs = [by_clock(lambda at=at: by_file(folder / f"{at}.parquet")) for at in range(5)]
     if not ours[0][0].equals(theirs[0][0]) or ours[0][0].total[0] != amounts.max():
         sys.exit("the top ten differ")
-    ours, theirs = (statistics.median(seconds for *_, seconds in it) for it in (ours, theirs))
-    print(f"top ten of 1 M actors: {ours:.3f} s, by a Parquet file {theirs:.3f} s, {theirs / ours:.2f}x")
+    ours, theirs = (statistics.median(seconds for _, seconds in it) for it in (ours, theirs))
+    yield Figure("`sql` for the top ten of 1 M actors", ours, "s", "`export` to Parquet, then DuckDB", theirs)
 
 
+@in_a_folder
 def nexmark(folder):
     """No measurement: it compares the rows of both on one shuffled file, with a node and the loads killed."""
     from flink_peer import COLUMNS, Flink, check
@@ -311,7 +322,4 @@ def nexmark(folder):
 
 
 if __name__ == "__main__":
-    for part in (live, backfill, sql, nexmark):
-        if part.__name__ in sys.argv[2:] or not sys.argv[2:]:
-            with tempfile.TemporaryDirectory() as scratch:
-                part(Path(scratch))
+    main(live, backfill, sql, nexmark)

@@ -1,6 +1,6 @@
 //! The Kafka source against a bare consumer that parses nothing, and its peak memory at ten times the backlog.
 //!
-//! `cargo test --release -p ringfleet-tests --features pipeline --test bench-kafka [-- [RECORDS] [--json | --flink]]`, with the
+//! `cargo test --release -p ringfleet-tests --features pipeline --test bench-kafka [-- [RECORDS] [--json] [--flink]]`, with the
 //! jars of Apache Kafka as for the tests. `--flink` runs [another comparison](sums) instead.
 
 #![allow(dead_code, clippy::unwrap_used, clippy::expect_used, reason = "it shares the modules of the tests")]
@@ -119,8 +119,9 @@ fn main() {
         let (flags, counts): (Vec<_>, Vec<_>) = std::env::args().skip(1).partition(|word| word.starts_with("--"));
         let small = counts.first().map_or(Ok(RECORDS_DEFAULT), |text| text.parse()).context("RECORDS")?;
         let (broker, mut rows) = (Broker::start(&env).await?, Vec::new());
-        if flags == ["--flink"] {
-            return sums::compare(&env, &broker, small).await;
+        let has = |flag: &str| flags.iter().any(|it| it == flag);
+        if has("--flink") {
+            return sums::compare(&env, &broker, small, has("--json")).await;
         }
         for (format, records) in [("json", small), ("json", 10 * small), ("avro", small), ("avro", 10 * small)] {
             let topic = broker.topic("payments", PARTITIONS).await?;
@@ -133,10 +134,10 @@ fn main() {
             let (per_second, peak_kib) = connector(&env, &broker, (&topic, format), records).await?;
             rows.push(Row { format, records, bare_per_second, per_second, peak_kib });
         }
-        if flags.is_empty() {
-            print_table(&rows);
-        } else {
+        if has("--json") {
             println!("{}", serde_json::to_string(&rows)?);
+        } else {
+            print_table(&rows);
         }
         Ok(())
     });

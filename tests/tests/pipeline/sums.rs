@@ -8,7 +8,7 @@ use rdkafka::consumer::Consumer;
 use rdkafka::{Message, Offset};
 use ringfleet_env::Env;
 use ringfleet_tests::cluster::PATIENCE;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::broker::{Broker, list};
 use crate::rig::{Rig, manifest, sink, source};
@@ -109,7 +109,7 @@ async fn flink(env: &Env, broker: &Broker, input: &str, records: u64) -> Result<
     measure(env, broker, &output, records, &[job.0.id()]).await
 }
 
-pub async fn compare(env: &Env, broker: &Broker, records: u64) -> Result<()> {
+pub async fn compare(env: &Env, broker: &Broker, records: u64, is_json: bool) -> Result<()> {
     let input = broker.topic("sold", PARTITIONS).await?;
     for number in 0..records {
         let value = format!(r#"{{"category":{},"price":{}}}"#, number % KEYS, price(number));
@@ -122,6 +122,11 @@ pub async fn compare(env: &Env, broker: &Broker, records: u64) -> Result<()> {
     }
     broker.flush()?;
     let (theirs, ours) = (flink(env, broker, &input, records).await?, ringfleet(env, broker, &input, records).await?);
+    if is_json {
+        let rates = |(per_cpu, per_second)| json!({"per_cpu_second": per_cpu, "per_second": per_second});
+        println!("{}", json!({"ringfleet": rates(ours), "flink": rates(theirs)}));
+        return Ok(());
+    }
     println!("{:<10} {:>14} {:>12}", "SYSTEM", "PER CPU SECOND", "PER SECOND");
     for (name, (per_cpu, per_second)) in [("Flink", theirs), ("Ringfleet", ours)] {
         println!("{name:<10} {per_cpu:>14.0} {per_second:>12.0}");
