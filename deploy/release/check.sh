@@ -4,8 +4,12 @@ set -euo pipefail
 repository=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
 release=$(realpath -e "${1:?usage: check.sh FOLDER [DEMO_ARGUMENT...]}")
 scratch=$(mktemp -d)
-trap 'rm -rf "$scratch"' EXIT
 export XDG_CONFIG_HOME=$scratch/config XDG_DATA_HOME=$scratch/data XDG_STATE_HOME=$scratch/state
+clean_up() {
+    [[ ! -d "$XDG_DATA_HOME/ringfleet/dev" ]] || "$scratch/venv/bin/ringfleet" dev down
+    rm -rf "$scratch"
+}
+trap clean_up EXIT
 unset RINGFLEET_CONFIG RINGFLEET_CONTEXT PYTHONPATH
 (cd "$release" && sha256sum --check --strict SHA256SUMS)
 cd "$scratch"
@@ -30,6 +34,12 @@ awk '/^```/ { is_code = $0 == "```python"; next } is_code' "$repository/README.m
 mkdir tools
 ln -s "$(command -v seq)" "$(command -v ls)" "$(command -v rm)" "$(command -v sleep)" tools
 time [ "$(PATH=$scratch/tools venv/bin/python card.py)" = 250 ]
+echo "-- the Python tutorial"
+"${install[@]}" pytest
+mkdir tutorial
+venv/bin/python "$repository/tests/tutorial.py" "$repository/docs/python-tutorial.md" >tutorial.sh
+(cd tutorial && PATH=$scratch/venv/bin:$PATH bash ../tutorial.sh)
+echo "-- the extra for CUDA, and the example"
 "${install[@]}" "$(echo "$release"/*.whl)[cuda]"
 sed '/^with /,$d' card.py >actors.py
 venv/bin/python -m ringfleet build actors.py
