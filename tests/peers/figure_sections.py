@@ -193,9 +193,9 @@ def kafka(args: argparse.Namespace) -> Figures:
 
 def uploaded(args: argparse.Namespace) -> Figures:
     lines = json_lines(args.bench_packages, "--bench", "speed", "switch")
-    for name, unit in [("bank", "transfers"), ("txmon", "events")]:
-        ours, linked = (median(line[field] for line in lines if line["row"] == name) for field in ("uploaded", "linked"))
-        yield Figure(f"`{name}`, uploaded", ours, f"{unit} per CPU second", "linked", linked)
+    # The row `txmon` is left out: a client of the tests' build is too slow to load the node.
+    ours, linked = (median(line[field] for line in lines if line["row"] == "bank") for field in ("uploaded", "linked"))
+    yield Figure("`bank`, uploaded", ours, "transfers per CPU second", "linked", linked)
     rows = by("row", lines)
     yield Figure("`actor put` to the first new answer, three nodes", rows["put to first new answer"]["median_ms"], "ms")
     for name in ("median", "worst"):
@@ -220,15 +220,20 @@ def tenants(args: argparse.Namespace) -> Figures:
 
 
 def tracing(args: argparse.Namespace) -> Figures:
+    """Three rounds, because the baseline has a cluster of its own, and so may meet another phase of the machine."""
+
     def rates() -> dict[Any, dict[str, Any]]:
         return by("row", bench(args, "cluster", "--rows", "tells,batched-asks,bank", "--duration", "2s")["rows"])
 
-    untraced = rates()
-    # This process ends with the section.
-    os.environ["RINGFLEET_TRACE_ONE_IN"] = "10000"
-    traced = rates()
+    untraced, traced = [], []
+    for _ in range(3):
+        untraced.append(rates())
+        os.environ["RINGFLEET_TRACE_ONE_IN"] = "10000"
+        traced.append(rates())
+        del os.environ["RINGFLEET_TRACE_ONE_IN"]
     for row, name in [("tells", "Client tells"), ("batched-asks", "`ask_many`"), ("bank", "Actor to actor")]:
-        yield Figure(name, traced[row]["per_second"], "messages/s", "untraced", untraced[row]["per_second"])
+        ours, baseline = (median(run[row]["per_second"] for run in runs) for runs in (traced, untraced))
+        yield Figure(name, ours, "messages/s", "untraced", baseline)
 
 
 SECTIONS: dict[str, Callable[[argparse.Namespace], Figures]] = {
