@@ -193,7 +193,7 @@ def kafka(args: argparse.Namespace) -> Figures:
 
 def uploaded(args: argparse.Namespace) -> Figures:
     lines = json_lines(args.bench_packages, "--bench", "speed", "switch")
-    # The row `txmon` is left out: a client of the tests' build is too slow to load the node.
+    # The row `txmon` is left out: it depends on its client, which is a test build here.
     ours, linked = (median(line[field] for line in lines if line["row"] == "bank") for field in ("uploaded", "linked"))
     yield Figure("`bank`, uploaded", ours, "transfers per CPU second", "linked", linked)
     rows = by("row", lines)
