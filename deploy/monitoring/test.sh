@@ -86,6 +86,7 @@ END
 ctl subscribe nexmark.q4 --name report --to-end
 # Nodes export the series of a table only while a set reads it.
 ctl table put txmon.rules "$here/../../kernels/actors/data/txmon-rules.csv"
+ctl actor put "$here/../../kernels/actors/tests/fixtures/till.1.rfpk"
 
 step "load, asks and migrations"
 "$ringfleet" --config context.yaml --context test bench bank --duration 45s --in-flight 256 &
@@ -105,4 +106,4 @@ done
 wait "${pids[-1]}"
 
 step "queries"
-python3 "$here/verify.py" "http://$net.1:9090" --gateway --connectors --tenants
+python3 "$here/verify.py" "http://$net.1:9090" --gateway --connectors --tenants --packages

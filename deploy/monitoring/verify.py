@@ -44,6 +44,7 @@ def main() -> int:
     parser.add_argument("--gateway", action="store_true", help="also check the queries about gateways")
     parser.add_argument("--connectors", action="store_true", help="also check the queries about connectors")
     parser.add_argument("--tenants", action="store_true", help="also check the queries about tenants with quotas and rate limits")
+    parser.add_argument("--packages", action="store_true", help="also check the queries about uploaded actor types")
     parser.add_argument("--gpus", action="store_true", help="also check the queries about GPUs")
     args = parser.parse_args()
     values = VARIABLES | {"$job": args.job}
@@ -51,6 +52,7 @@ def main() -> int:
         "ringfleet_gateway_": args.gateway,
         "ringfleet_connector_": args.connectors,
         "_tenant_": args.tenants,
+        "ringfleet_type_": args.packages,
         "ringfleet_gpu_": args.gpus,
         "ringfleet_profile_copy_": args.gpus,
         # Only a GPU in safe mode has this series.
