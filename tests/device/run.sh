@@ -15,14 +15,14 @@ here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 # Name, usual seconds on an H200 with a cold kernel cache, limit in seconds, program, what else it needs.
 table='
 demo             45  180  ringfleet       -
-self-test       120  480  ringfleet       -
-bench            20  120  ringfleet       -
+self-test       140  480  ringfleet       -
+bench           180  420  ringfleet       -
 bench-score      75  240  ringfleet       -
 doctor            2   30  ringfleet       -
 demo-graph       25  120  ringfleet       -
 demo-txmon       25  120  ringfleet       -
 demo-nexmark     25  120  ringfleet       -
-bench-untimed    20  120  ringfleet       -
+bench-untimed   180  420  ringfleet       -
 test-profile     20  120  on_gpu          -
 bench-start      60  240  ringfleet       -
 test-start       15  120  on_gpu          -
@@ -43,7 +43,7 @@ bench-wavesim    90  400  ringfleet       -
 bench-audio      60  240  ringfleet       -
 bench-montecarlo 60  240  ringfleet       -
 bench-graph     120  400  ringfleet       -
-bench-clusters   30  120  ringfleet       -
+bench-clusters  180  420  ringfleet       -
 alone-flights    30  120  ringfleet       -
 alone-graph      20  120  ringfleet       -
 alone-txmon      20  120  ringfleet       -
@@ -51,18 +51,18 @@ alone-nexmark    20  120  ringfleet       -
 test-migration   60  400  gpus            -
 bench-durability 60  180  ringfleet       -
 bench-cluster   150  500  ringfleet       -
-bench-99k        20  120  ringfleet       -
-bench-163k       20  120  ringfleet       -
-bench-sizes      60  300  ringfleet       -
+bench-99k       180  420  ringfleet       -
+bench-163k      180  420  ringfleet       -
+bench-sizes     220  500  ringfleet       -
 kernel-alone    120  600  cuda_bench      -
 group-self-test  60  300  ringfleet       gpus
 group-tests     120  500  on_gpu          gpus
 group-node      120  500  gpus            gpus
 group-demo       45  180  ringfleet       gpus
-group-bench      60  180  ringfleet       gpus
+group-bench     220  500  ringfleet       gpus
 nvshmem-library   5   60  ringfleet_cuda  nvshmem
 nvshmem-tests    60  300  on_gpu          nvshmem
-nvshmem-bench    40  180  ringfleet       nvshmem
+nvshmem-bench   200  500  ringfleet       nvshmem
 '
 
 # Sets `command` to the command line of a step.

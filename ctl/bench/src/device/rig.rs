@@ -14,6 +14,8 @@ use ringfleet_gpu::Device;
 
 /// How long anything that is not measured may take.
 const WAIT_NS: u64 = 30_000_000_000;
+/// How long a new set may wait for its optimised kernel. One build can take 30 s on a fast host.
+const BUILD_NS: u64 = 600_000_000_000;
 /// A copy of counters that was asked for is there after this time.
 const COPY_NS: u64 = 5_000_000;
 /// Shards of the set, at least; every worker has as many.
@@ -229,7 +231,7 @@ impl Rig {
             BenchError::NoRoom { .. } => BenchError::NoRoom { actors },
             other => other,
         })?;
-        self.settled()
+        self.settled_within(BUILD_NS)
     }
 
     /// Captures a shard of the set and restores it; gives the digest of its image, and the nanoseconds of both.
@@ -264,8 +266,12 @@ impl Rig {
 
     /// The counters of a device that does nothing: nothing in flight, and the same for some time. It has its final code then.
     pub(super) fn settled(&mut self) -> Result<WorkerCounters, BenchError> {
+        self.settled_within(WAIT_NS)
+    }
+
+    fn settled_within(&mut self, limit_ns: u64) -> Result<WorkerCounters, BenchError> {
         let (mut last, mut since_ns) = (self.device.total(), self.now_ns());
-        self.until("the device to come to rest", WAIT_NS, |rig| {
+        self.until("the device to come to rest", limit_ns, |rig| {
             let now = rig.device.total();
             if now != last {
                 (last, since_ns) = (now, rig.now_ns());
