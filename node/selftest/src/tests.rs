@@ -13,6 +13,8 @@ use ringfleet_device::{CpuDeviceConfig, Device, Full};
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_probes::relay::{Hop, Read};
 
+use crate::paths::Lap;
+use crate::rig::{Rig, Side};
 use crate::{Limits, Needs, Outcome, PATHS, PLAIN, Path, Subject, Verdict, run};
 
 /// One lap, unless it shows no evidence.
@@ -153,6 +155,23 @@ fn laps_grow_while_they_are_quick() {
         [Duration::ZERO, Duration::MAX].map(|lap| run_on(2, Defect::None, &path, Limits { lap, ..PATIENT }));
     assert_eq!([(one.verdict, one.laps), (three.verdict, three.laps)], [(Verdict::Passed, 1), (Verdict::Passed, 3)]);
     assert!(three.messages > 8 * one.messages, "{three:?}");
+}
+
+#[test]
+fn the_largest_lap_of_timers_fits_a_worker_of_a_large_gpu() {
+    // In the self-test's arena, with 132 workers. The worker's fixed slots hold the parked timers.
+    const SHARE_OF_BUDGET: u64 = 42_201;
+    let (path, clock): (_, Arc<dyn Clock>) = (path("timers"), Arc::new(SystemClock));
+    let workers = CpuDevice::stepped(&CpuDeviceConfig::DEFAULT, &ringfleet_probes::types(), clock.clone());
+    let mut rig = Rig::new(Side::Reference(Box::new(workers.expect("a device"))), clock, PATIENT);
+    let sets = (path.sets)(132);
+    rig.start().and_then(|()| rig.deploy(&sets)).expect("the sets");
+    (path.lap)(&mut rig, Lap { sets: &sets, number: 0, scale: path.scale_max }).expect("a lap");
+
+    // Between two idle points each short timer leads to three calls, and two workers share them.
+    let handled = Vec::from_iter([0].into_iter().chain(rig.idle_points.iter().map(|point| point.handled())));
+    let pending = handled.windows(2).map(|pair| (pair[1] - pair[0]) / 6).max();
+    assert!(pending.is_some_and(|most| (1..SHARE_OF_BUDGET).contains(&most)), "{handled:?}");
 }
 
 #[test]

@@ -14,6 +14,8 @@ use crate::rig::Rig;
 const SPILL_SLOTS: u64 = 131_072;
 /// More timers than a GPU worker's fixed slots (`Geometry::timer_slots`).
 const PARKED_TIMERS: u64 = 17_000;
+/// Short timers that an actor has at once. A GPU's workers share the timer budget evenly, so one of many holds only a small part.
+const PENDING_TIMERS: u64 = 16;
 /// Longer than any path.
 pub(super) const PARKED_MS: u32 = 24 * 3_600_000;
 
@@ -114,11 +116,13 @@ pub(super) fn timers(rig: &mut Rig<'_>, lap: Lap<'_>) -> Step<u64> {
     for at in (0..PARKED_TIMERS).filter(|_| lap.number == 0) {
         set.tell(&mut slots, at % (keys / 2), &Tick { value: at, delay_ms: PARKED_MS, left: 1 });
     }
-    for at in 0..keys * lap.scale {
-        set.tell(&mut slots, at % keys, &Tick { value: lap.bits(at), delay_ms: (at % 3) as u32, left: 2 });
+    for round in (0..lap.scale).step_by(PENDING_TIMERS as usize) {
+        for at in keys * round..keys * lap.scale.min(round + PENDING_TIMERS) {
+            set.tell(&mut slots, at % keys, &Tick { value: lap.bits(at), delay_ms: (at % 3) as u32, left: 2 });
+        }
+        rig.push(std::mem::take(&mut slots))?;
+        rig.settle_with(PARKED_TIMERS)?;
     }
-    rig.push(slots)?;
-    rig.settle_with(PARKED_TIMERS)?;
     // No actor sends to another here.
     Ok(rig.counters.handled.saturating_sub(rig.counters.ingress_in))
 }
