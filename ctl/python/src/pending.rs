@@ -8,10 +8,11 @@ use futures_util::future::BoxFuture;
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use pyo3_async_runtimes::tokio::{future_into_py, get_runtime};
+use pyo3_async_runtimes::tokio::get_runtime;
 use ringfleet_env::Env;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::event_loop;
 
 /// How often a blocked thread lets Python handle signals, such as Ctrl-C.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,6 +24,12 @@ pub fn env() -> &'static Env {
 
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Whether this is a child of the process that first asked. The runtime's threads do not survive a fork.
+pub fn is_forked() -> bool {
+    static PROCESS: OnceLock<u32> = OnceLock::new();
+    *PROCESS.get_or_init(std::process::id) != std::process::id()
 }
 
 type Conversion = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
@@ -37,6 +44,10 @@ impl Output {
 
     pub fn none() -> Self {
         Self(Box::new(|py| Ok(py.None())))
+    }
+
+    fn raising(error: Error) -> Self {
+        Self(Box::new(|_| Err(error.into())))
     }
 }
 
@@ -59,9 +70,8 @@ impl Pending {
     }
 
     fn take(&self) -> PyResult<BoxFuture<'static, Result<Output>>> {
-        // The runtime's threads do not survive a fork, so a child would wait forever.
-        static PROCESS: OnceLock<u32> = OnceLock::new();
-        if *PROCESS.get_or_init(std::process::id) != std::process::id() {
+        // A child would wait forever.
+        if is_forked() {
             return Err(PyRuntimeError::new_err("ringfleet cannot be used after a fork; use the `spawn` start method"));
         }
         lock(&self.0).take().ok_or_else(|| PyRuntimeError::new_err("this operation has already been started"))
@@ -84,11 +94,14 @@ impl Pending {
 
     /// Returns `(result, None)` if the operation ends at once, as most tells do, and `(None, awaitable)` otherwise.
     fn start<'py>(&self, py: Python<'py>) -> PyResult<(Option<Output>, Option<Bound<'py, PyAny>>)> {
+        if event_loop::has_stopped() {
+            return Ok((Some(self.wait(py)?), None));
+        }
         let mut future = self.take()?;
         let _runtime = get_runtime().enter();
         match (&mut future).now_or_never() {
             Some(outcome) => Ok((Some(outcome?), None)),
-            None => Ok((None, Some(future_into_py(py, async { Ok(future.await?) })?))),
+            None => Ok((None, Some(event_loop::awaitable(py, future.map(|it| it.unwrap_or_else(Output::raising)))?))),
         }
     }
 }
