@@ -285,6 +285,48 @@ def test_asyncio_has_the_same_calls_and_cancelling_loses_no_event(new_set: NewSe
     asyncio.run(main())
 
 
+LINGERING_DELIVERY = """
+import asyncio, atexit, time
+
+# It is registered first, so it runs after the package's own handler.
+atexit.register(lambda: print(asyncio.run(read())))
+import ringfleet
+
+async def read():
+    async with await ringfleet.aio.connect(timeout=60) as cluster:
+        return (await cluster.ask("counter", 987654, "Read"))["total"]
+
+async def main():
+    loop = asyncio.get_running_loop()
+    wake = loop.call_soon_threadsafe
+
+    def linger(*arguments, **options):
+        wake(*arguments, **options)
+        time.sleep(1)
+        print("delivered", flush=True)
+
+    loop.call_soon_threadsafe = linger
+    connection = await ringfleet.aio.connect(timeout=60)
+    loop.call_soon_threadsafe = wake
+    await connection.close()
+
+asyncio.run(main())
+"""
+
+
+def test_the_exit_waits_for_a_thread_that_delivers_a_result_and_later_handlers_can_still_call() -> None:
+    assert subprocess.check_output([sys.executable, "-c", LINGERING_DELIVERY], text=True, timeout=120) == "delivered\n0\n"
+
+
+def test_thousands_of_concurrent_asks_may_be_the_first_use_of_a_set(new_set: NewSet) -> None:
+    async def main() -> list[int]:
+        async with await ringfleet.aio.connect(timeout=60) as cluster:
+            name = new_set("counter")
+            return [it["total"] for it in await asyncio.gather(*(cluster.ask(name, key, "Read") for key in range(5000)))]
+
+    assert asyncio.run(main()) == [0] * 5000
+
+
 def test_the_examples_of_the_manual_run() -> None:
     page = (Path(__file__).parents[3] / "docs/develop/python.md").read_text()
     examples = re.findall(r"```python\n(.*?)```", page, re.DOTALL)

@@ -9,6 +9,8 @@
 //! ```
 //! Every try carries the same operation id, so a request that takes effect takes effect once however often it is sent; that
 //! is why trying again after an unknown outcome is safe (C1, C4). Everything ends by the caller's deadline (C9).
+//!
+//! Concurrent callers share a dial, and a lookup whose answer is cached. Thousands of either would all miss their limits, and start again.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,6 +33,7 @@ use ringfleet_proto::control::{
 };
 
 use crate::error::{CallError, TellError};
+use crate::turns::{Turn, Turns};
 
 /// How long one coordinator may take for an answer before the next is tried, beyond the wait that the request itself asks for.
 const TRY_LIMIT: Duration = Duration::from_millis(1500);
@@ -51,6 +54,8 @@ pub(crate) struct Coordinators {
     /// The addresses that this program was started with.
     configured: Arc<[String]>,
     state: Arc<Mutex<State>>,
+    /// Held by the caller that fills a cache.
+    lookup: Arc<Turns<()>>,
     /// What the certificate says.
     tenancy: Arc<Tenancy>,
     /// The tenant that requests are made for, if they name one.
@@ -66,6 +71,8 @@ struct State {
     /// The addresses of the nodes, by id.
     nodes: HashMap<u32, String>,
     open: HashMap<String, Connection>,
+    /// By address: held by the caller that dials, which leaves the cause of a failure for those that waited.
+    dials: HashMap<String, Arc<Turns<Option<String>>>>,
     /// By set id. Neither changes its meaning, unless the coordinators are lost and the cluster is restored.
     key_types: HashMap<u16, KeyType>,
     /// Whether the coordinators have shown that they know tenants.
@@ -113,7 +120,7 @@ enum Next {
 impl Coordinators {
     pub(crate) fn new(env: Env, endpoint: Endpoint, addrs: Vec<String>, tenancy: Tenancy) -> Self {
         let (configured, tenancy) = (addrs.into(), Arc::new(tenancy));
-        Self { env, endpoint, configured, state: Arc::default(), tenancy, acting_for: None }
+        Self { env, endpoint, configured, state: Arc::default(), lookup: Arc::default(), tenancy, acting_for: None }
     }
 
     pub(crate) fn for_tenant(&self, tenant: &str) -> Self {
@@ -187,12 +194,31 @@ impl Coordinators {
         Result::<AdminAnswer, Failure>::from(reply).map_err(|failure| CallError::Local(failure.to_string()))
     }
 
+    /// Waits for earlier lookups, and returns the time that is left. The caller looks into its cache again before it calls.
+    pub(crate) async fn turn_to_look_up(&self, limit: Duration) -> Result<(Turn<()>, Duration), CallError> {
+        let deadline = self.env.now() + limit;
+        let left = || deadline - self.env.now();
+        loop {
+            match self.lookup.take(&self.env, left().min(DIAL_LIMIT + TRY_LIMIT)).await {
+                Some(turn) => return Ok((turn, left())),
+                None if left().is_zero() => {
+                    let last = "an earlier lookup has no answer yet".to_owned();
+                    return Err(CallError::Unreachable { tried: self.addrs().join(", "), limit, last });
+                }
+                None => {}
+            }
+        }
+    }
+
     /// The key type of a set. Only the first use of a new set needs a call.
     pub(crate) async fn key_type(&self, set: SetId, limit: Duration) -> Result<KeyType, CallError> {
         let known = || self.lock().key_types.get(&set.0).copied();
         if known().is_none() {
-            let all = self.key_types(limit).await?;
-            self.lock().key_types.extend(all.unwrap_or_else(|| vec![(set.0, KeyType::Number)]));
+            let (_turn, limit) = self.turn_to_look_up(limit).await?;
+            if known().is_none() {
+                let all = self.key_types(limit).await?;
+                self.lock().key_types.extend(all.unwrap_or_else(|| vec![(set.0, KeyType::Number)]));
+            }
         }
         let gone = || Refusal::new(RefusalCode::UnknownSet, TellError::NoSuchSet { set }.to_string());
         known().ok_or_else(|| CallError::Refused(gone()))
@@ -429,14 +455,37 @@ impl Coordinators {
     }
 
     async fn connection(&self, addr: &str, deadline: Instant) -> Result<Connection, Dial> {
-        let open = self.lock().open.get(addr).cloned();
-        if let Some(open) = open.filter(|connection| connection.close_reason().is_none()) {
+        let open = || self.lock().open.get(addr).filter(|connection| connection.close_reason().is_none()).cloned();
+        if let Some(open) = open() {
             return Ok(open);
         }
         // A dead coordinator must leave time for the others, also where there is little.
-        let left = deadline - self.env.now();
-        let fair = left / u32::try_from(self.addrs().len()).unwrap_or(u32::MAX);
-        let limit = fair.clamp(DIAL_LIMIT_MIN.min(left), DIAL_LIMIT);
+        let limit = || {
+            let left = deadline - self.env.now();
+            let fair = left / u32::try_from(self.addrs().len()).unwrap_or(u32::MAX);
+            fair.clamp(DIAL_LIMIT_MIN.min(left), DIAL_LIMIT)
+        };
+        let dials = self.lock().dials.entry(addr.to_owned()).or_default().clone();
+        let patience = limit();
+        let turn = dials.take(&self.env, patience).await;
+        if let Some(open) = open() {
+            return Ok(open);
+        }
+        let Some(Turn { note: mut failure, has_waited }) = turn else {
+            return Err(Dial::Failed(format!("no answer from {addr} within {patience:?}")));
+        };
+        if has_waited && let Some(why) = &*failure {
+            return Err(Dial::Failed(why.clone()));
+        }
+        *failure = None;
+        let outcome = self.dial(addr, limit()).await;
+        if let Err(Dial::Failed(why)) = &outcome {
+            *failure = Some(why.clone());
+        }
+        outcome
+    }
+
+    async fn dial(&self, addr: &str, limit: Duration) -> Result<Connection, Dial> {
         match self.endpoint.connect_to(addr, Alpn::Control, Expect::role(Role::Coordinator), limit).await {
             Ok(connection) => {
                 self.lock().open.insert(addr.to_owned(), connection.clone());

@@ -102,6 +102,7 @@ mod subscription;
 pub mod tables;
 pub mod topics;
 mod trace;
+mod turns;
 mod unflushed;
 
 pub use batch::{Replies, ReplyRef};

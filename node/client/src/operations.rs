@@ -85,6 +85,10 @@ impl Session {
             let is_ours = |ty: &&Arc<TypeReport>| (&ty.name, ty.code_hash) == (&view.actor_type, view.code_hash);
             self.shared.lock().types.iter().find(is_ours).cloned()
         };
+        if let Some(ty) = cached() {
+            return Ok(ty);
+        }
+        let (_turn, timeout) = self.shared.coordinators.turn_to_look_up(timeout).await?;
         if cached().is_none()
             && let AdminAnswer::Types(types) = self.shared.coordinators.call(AdminVerb::Types, timeout).await?
         {

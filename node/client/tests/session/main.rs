@@ -3,6 +3,7 @@
 mod batches;
 mod closing;
 mod columns;
+mod crowds;
 mod restored;
 
 use std::collections::HashMap;
@@ -52,12 +53,14 @@ struct Fake {
     env: Env,
     ca: ClusterCa,
     tasks: Vec<TaskHandle>,
+    /// Connections that its coordinators have accepted.
+    dials: Arc<AtomicU64>,
 }
 
 impl Fake {
     fn new(env: &Env) -> Self {
         let ca = ClusterCa::create("fake", validity(env)).expect("a ca");
-        Self { env: env.clone(), ca, tasks: Vec::new() }
+        Self { env: env.clone(), ca, tasks: Vec::new(), dials: Arc::default() }
     }
 
     fn endpoint(&self, role: Role, name: &str) -> Endpoint {
@@ -81,10 +84,11 @@ impl Fake {
         let endpoint = self.endpoint(Role::Coordinator, name);
         let addr = endpoint.local_addr().expect("bound").to_string();
         let mut listener = endpoint.listen(&[(Alpn::Control, RoleSet::ALL)]).expect("listens");
-        let env = self.env.clone();
+        let (env, dials) = (self.env.clone(), self.dials.clone());
         let serve = async move {
             let _endpoint = endpoint;
             while let Some(connection) = listener.accept().await {
+                dials.fetch_add(1, Ordering::SeqCst);
                 let (answer, inner) = (answer.clone(), env.clone());
                 let serve = async move {
                     let handler = move |request: Bytes| {
