@@ -12,7 +12,7 @@ set -uo pipefail
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 
-# Name, usual seconds on an H200 with a cold kernel cache, limit in seconds, program, what else it needs.
+# Name, estimated seconds on an H200 with a cold kernel cache, limit in seconds, program, what else it needs.
 table='
 demo             45  180  ringfleet       -
 self-test       140  480  ringfleet       -
