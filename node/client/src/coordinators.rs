@@ -13,6 +13,7 @@
 //! Concurrent callers share a dial, and a lookup whose answer is cached. Thousands of either would all miss their limits, and start again.
 
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ use ringfleet_proto::control::{
 };
 
 use crate::error::{CallError, TellError};
-use crate::turns::{Turn, Turns};
+use crate::turns::{Lookups, Turn, Turns};
 
 /// How long one coordinator may take for an answer before the next is tried, beyond the wait that the request itself asks for.
 const TRY_LIMIT: Duration = Duration::from_millis(1500);
@@ -54,8 +55,8 @@ pub(crate) struct Coordinators {
     /// The addresses that this program was started with.
     configured: Arc<[String]>,
     state: Arc<Mutex<State>>,
-    /// Held by the caller that fills a cache.
-    lookup: Arc<Turns<()>>,
+    /// Not shared between tenants, whose answers differ.
+    key_type_lookups: Arc<Lookups>,
     /// What the certificate says.
     tenancy: Arc<Tenancy>,
     /// The tenant that requests are made for, if they name one.
@@ -72,11 +73,18 @@ struct State {
     nodes: HashMap<u32, String>,
     open: HashMap<String, Connection>,
     /// By address: held by the caller that dials, which leaves the cause of a failure for those that waited.
-    dials: HashMap<String, Arc<Turns<Option<String>>>>,
+    dials: HashMap<String, Arc<Turns<Option<FailedDial>>>>,
     /// By set id. Neither changes its meaning, unless the coordinators are lost and the cluster is restored.
     key_types: HashMap<u16, KeyType>,
     /// Whether the coordinators have shown that they know tenants.
     has_tenants: bool,
+}
+
+#[derive(Debug)]
+struct FailedDial {
+    why: String,
+    limit: Duration,
+    ended: Instant,
 }
 
 /// What is known of a call in work.
@@ -120,11 +128,12 @@ enum Next {
 impl Coordinators {
     pub(crate) fn new(env: Env, endpoint: Endpoint, addrs: Vec<String>, tenancy: Tenancy) -> Self {
         let (configured, tenancy) = (addrs.into(), Arc::new(tenancy));
-        Self { env, endpoint, configured, state: Arc::default(), lookup: Arc::default(), tenancy, acting_for: None }
+        let (state, key_type_lookups) = Default::default();
+        Self { env, endpoint, configured, state, key_type_lookups, tenancy, acting_for: None }
     }
 
     pub(crate) fn for_tenant(&self, tenant: &str) -> Self {
-        Self { acting_for: Some(tenant.into()), ..self.clone() }
+        Self { acting_for: Some(tenant.into()), key_type_lookups: Arc::default(), ..self.clone() }
     }
 
     pub(crate) fn tenant(&self) -> &str {
@@ -194,32 +203,49 @@ impl Coordinators {
         Result::<AdminAnswer, Failure>::from(reply).map_err(|failure| CallError::Local(failure.to_string()))
     }
 
-    /// Waits for earlier lookups, and returns the time that is left. The caller looks into its cache again before it calls.
-    pub(crate) async fn turn_to_look_up(&self, limit: Duration) -> Result<(Turn<()>, Duration), CallError> {
-        let deadline = self.env.now() + limit;
+    /// Calls `fill` with the time that is left, unless the cache has the entry or was filled by a lookup that began after this call.
+    /// `fill` returns whether it has fetched all entries, so that its misses hold for other callers too.
+    pub(crate) async fn look_up<F: Future<Output = Result<bool, CallError>>>(
+        &self,
+        lookups: &Lookups,
+        limit: Duration,
+        is_cached: impl Fn() -> bool,
+        fill: impl FnOnce(Duration) -> F,
+    ) -> Result<(), CallError> {
+        if is_cached() {
+            return Ok(());
+        }
+        let (deadline, earlier) = (self.env.now() + limit, lookups.begun.load(Ordering::SeqCst));
         let left = || deadline - self.env.now();
-        loop {
-            match self.lookup.take(&self.env, left().min(DIAL_LIMIT + TRY_LIMIT)).await {
-                Some(turn) => return Ok((turn, left())),
+        let mut latest = loop {
+            match lookups.turns.take(&self.env, left().min(DIAL_LIMIT + TRY_LIMIT)).await {
+                Some(turn) => break turn.note,
                 None if left().is_zero() => {
                     let last = "an earlier lookup has no answer yet".to_owned();
                     return Err(CallError::Unreachable { tried: self.addrs().join(", "), limit, last });
                 }
                 None => {}
             }
+        };
+        if *latest <= earlier && !is_cached() {
+            let number = lookups.begun.fetch_add(1, Ordering::SeqCst) + 1;
+            if fill(left()).await? {
+                *latest = number;
+            }
         }
+        Ok(())
     }
 
     /// The key type of a set. Only the first use of a new set needs a call.
     pub(crate) async fn key_type(&self, set: SetId, limit: Duration) -> Result<KeyType, CallError> {
         let known = || self.lock().key_types.get(&set.0).copied();
-        if known().is_none() {
-            let (_turn, limit) = self.turn_to_look_up(limit).await?;
-            if known().is_none() {
-                let all = self.key_types(limit).await?;
-                self.lock().key_types.extend(all.unwrap_or_else(|| vec![(set.0, KeyType::Number)]));
-            }
-        }
+        let fill = |left| async move {
+            let all = self.key_types(left).await?;
+            let is_complete = all.is_some();
+            self.lock().key_types.extend(all.unwrap_or_else(|| vec![(set.0, KeyType::Number)]));
+            Ok(is_complete)
+        };
+        self.look_up(&self.key_type_lookups, limit, || known().is_some(), fill).await?;
         let gone = || Refusal::new(RefusalCode::UnknownSet, TellError::NoSuchSet { set }.to_string());
         known().ok_or_else(|| CallError::Refused(gone()))
     }
@@ -466,7 +492,7 @@ impl Coordinators {
             fair.clamp(DIAL_LIMIT_MIN.min(left), DIAL_LIMIT)
         };
         let dials = self.lock().dials.entry(addr.to_owned()).or_default().clone();
-        let patience = limit();
+        let (began, patience) = (self.env.now(), limit());
         let turn = dials.take(&self.env, patience).await;
         if let Some(open) = open() {
             return Ok(open);
@@ -474,13 +500,16 @@ impl Coordinators {
         let Some(Turn { note: mut failure, has_waited }) = turn else {
             return Err(Dial::Failed(format!("no answer from {addr} within {patience:?}")));
         };
-        if has_waited && let Some(why) = &*failure {
-            return Err(Dial::Failed(why.clone()));
+        // An older failure may be passed along a queue that never empties, and a much shorter dial says little about this one.
+        let is_shared = |it: &&FailedDial| has_waited && it.ended >= began && it.limit * 2 >= patience;
+        if let Some(shared) = failure.as_ref().filter(is_shared) {
+            return Err(Dial::Failed(shared.why.clone()));
         }
         *failure = None;
-        let outcome = self.dial(addr, limit()).await;
+        let limit = limit();
+        let outcome = self.dial(addr, limit).await;
         if let Err(Dial::Failed(why)) = &outcome {
-            *failure = Some(why.clone());
+            *failure = Some(FailedDial { why: why.clone(), limit, ended: self.env.now() });
         }
         outcome
     }

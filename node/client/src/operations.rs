@@ -85,15 +85,13 @@ impl Session {
             let is_ours = |ty: &&Arc<TypeReport>| (&ty.name, ty.code_hash) == (&view.actor_type, view.code_hash);
             self.shared.lock().types.iter().find(is_ours).cloned()
         };
-        if let Some(ty) = cached() {
-            return Ok(ty);
-        }
-        let (_turn, timeout) = self.shared.coordinators.turn_to_look_up(timeout).await?;
-        if cached().is_none()
-            && let AdminAnswer::Types(types) = self.shared.coordinators.call(AdminVerb::Types, timeout).await?
-        {
+        let coordinators = &self.shared.coordinators;
+        let fill = |left| async move {
+            let AdminAnswer::Types(types) = coordinators.call(AdminVerb::Types, left).await? else { return Ok(false) };
             self.shared.lock().types = types.into_iter().map(|info| Arc::new(info.report)).collect();
-        }
+            Ok(true)
+        };
+        coordinators.look_up(&self.shared.type_lookups, timeout, || cached().is_some(), fill).await?;
         let missing =
             || format!("no live node reports actor type `{}` with the code of set {}", view.actor_type, view.name);
         cached().ok_or_else(|| CallError::Local(missing()))

@@ -36,6 +36,7 @@ use crate::recent_texts::RecentTexts;
 use crate::recovery::{Recovered, Recoveries};
 use crate::single::Waiter;
 use crate::streams::Registered;
+use crate::turns::Lookups;
 
 /// Reports of lost channels that wait to be read. Beyond it the oldest are dropped; they stay counted.
 const LOST_EVENTS_MAX: usize = 1024;
@@ -158,6 +159,7 @@ pub(crate) struct Shared {
     /// Whether it is connected to a node whose version has no trunks.
     pub(crate) has_old_node: AtomicBool,
     pub(crate) coordinators: Coordinators,
+    pub(crate) type_lookups: Lookups,
     /// The latest timestamp that it has heard, or given to a traced message.
     pub(crate) clock: HlcClock,
     pub(crate) trace_one_in: AtomicU32,
@@ -246,6 +248,7 @@ impl Session {
             trunk_shards_min: dialler.trunk_shards_min,
             has_old_node: AtomicBool::new(false),
             coordinators: coordinators.clone(),
+            type_lookups: Lookups::default(),
             clock: HlcClock::default(),
             trace_one_in: AtomicU32::new(0),
             directory: Mutex::new(directory.clone()),

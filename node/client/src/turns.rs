@@ -1,5 +1,6 @@
 //! Lets one of many concurrent callers do work whose result all of them need.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -33,4 +34,13 @@ impl<T: Default + Send + 'static> Turns<T> {
         }
         None
     }
+}
+
+/// The lookups that fill one cache.
+#[derive(Debug, Default)]
+pub(crate) struct Lookups {
+    /// How many have begun. Each has this count, itself included, as its number.
+    pub(crate) begun: AtomicU64,
+    /// The note is the number of the latest one that fetched all entries.
+    pub(crate) turns: Turns<u64>,
 }
