@@ -286,15 +286,8 @@ def test_asyncio_has_the_same_calls_and_cancelling_loses_no_event(new_set: NewSe
 
 
 LINGERING_DELIVERY = """
-import asyncio, atexit, time
-
-# It is registered first, so it runs after the package's own handler.
-atexit.register(lambda: print(asyncio.run(read())))
+import asyncio, time
 import ringfleet
-
-async def read():
-    async with await ringfleet.aio.connect(timeout=60) as cluster:
-        return (await cluster.ask("counter", 987654, "Read"))["total"]
 
 async def main():
     loop = asyncio.get_running_loop()
@@ -314,8 +307,39 @@ asyncio.run(main())
 """
 
 
-def test_the_exit_waits_for_a_thread_that_delivers_a_result_and_later_handlers_can_still_call() -> None:
-    assert subprocess.check_output([sys.executable, "-c", LINGERING_DELIVERY], text=True, timeout=120) == "delivered\n0\n"
+def test_the_exit_waits_for_a_thread_that_delivers_a_result() -> None:
+    assert subprocess.check_output([sys.executable, "-c", LINGERING_DELIVERY], text=True, timeout=120) == "delivered\n"
+
+
+LATE_HANDLER = f"""
+import asyncio, atexit, threading
+
+def on_loop(work):
+    return asyncio.run_coroutine_threadsafe(work, loop)
+
+# It is registered first, so it runs after the package's own handler.
+@atexit.register
+def finish():
+    on_loop(cluster.tell("notebook", 1, "Memo", {note(7)!r})).result(20)
+    print(waiting.result(20)["id"])
+    try:
+        on_loop(asyncio.wait_for(notes.get(), 0.01)).result(20)
+    except asyncio.TimeoutError:
+        print("cancelled", on_loop(asyncio.sleep(0, "awake")).result(20))
+
+import ringfleet
+
+loop = asyncio.new_event_loop()
+threading.Thread(target=loop.run_forever, daemon=True).start()
+cluster = on_loop(ringfleet.aio.connect(timeout=60)).result()
+notes = on_loop(cluster.subscribe({TOPIC!r})).result()
+waiting = on_loop(notes.get())
+on_loop(asyncio.sleep(0)).result()
+"""
+
+
+def test_an_exit_handler_can_finish_and_cancel_awaitables() -> None:
+    assert subprocess.check_output([sys.executable, "-c", LATE_HANDLER], text=True, timeout=120) == "7\ncancelled awake\n"
 
 
 def test_thousands_of_concurrent_asks_may_be_the_first_use_of_a_set(new_set: NewSet) -> None:
