@@ -114,6 +114,48 @@ fn a_record_that_is_cut_extended_or_a_bomb_is_refused() {
     assert!([nulls, endless].iter().all(|key| key.as_ref().is_err_and(|it| it.to_string().contains("levels"))));
 }
 
+#[test]
+fn a_map_with_another_wire_type_is_refused_at_any_depth() {
+    let text = "syntax = 'proto2';
+        message R {
+            map<int32, R> m = 1; optional R inner = 2; repeated R list = 3; optional group G = 4 { optional R inner = 2; }
+            optional int32 id = 5 [default = 1]; extensions 6;
+        }
+        extend R { optional R more = 6; }";
+    let (schema, layout) =
+        (Schema::parse(Language::Protobuf, text, &[]).unwrap(), layout(&[("id", Kind::Number(Scalar::I32))]));
+    let encoder = Encoder::without_key(&layout).unwrap();
+    let decoder = schema.decoder(&[0], &encoder).unwrap();
+    // The bytes before and after a map's key and its empty entry.
+    let places: [(&str, &[u8], &[u8]); 7] = [
+        ("top", b"", b""),
+        ("message", b"\x12\x02", b""),
+        ("list", b"\x1a\0\x1a\x02", b""),
+        ("map", b"\x0a\x04\x12\x02", b""),
+        ("group", b"\x23\x12\x02", b"\x24"),
+        ("after a group", b"\x23\x24", b""),
+        ("extension", b"\x32\x02", b""),
+    ];
+    for (place, before, after) in places {
+        let decode = |wire_type: u8| {
+            let (record, mut rows) = ([before, &[0x08 | wire_type, 0], after, b"\x28\x07"].concat(), Rows::new());
+            decoder.decode(&encoder, &record, &mut rows).map(|()| rows.payloads()[0]).map_err(|it| it.to_string())
+        };
+        assert_eq!(decode(2), Ok(7), "{place}");
+        for wire_type in [0, 1, 3, 4, 5] {
+            assert!(decode(wire_type).is_err(), "{place}, type {wire_type}");
+        }
+        assert!(decode(0).unwrap_err().ends_with("field 1 has another type than in its schema"), "{place}");
+    }
+
+    let (schema, path, _) = sale_schema(Language::Protobuf);
+    let mut record = fixture("sale-0.proto.bin");
+    record.copy_within(114..122, 16);
+    let encoder = self::encoder(&self::layout(&sale_fields()));
+    let error = schema.decoder(&path, &encoder).unwrap().decode(&encoder, &record, &mut Rows::new()).unwrap_err();
+    assert!(error.to_string().ends_with("field 1 has another type than in its schema"), "{error}");
+}
+
 fn write(schema: &Schema, fields: &Value, columns: &[(&str, &str)]) -> Result<Vec<u8>, Error> {
     let columns = BTreeMap::from_iter(columns.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())));
     let (extras, mut bytes) = (json!({ "_offset": 5 }), Vec::new());

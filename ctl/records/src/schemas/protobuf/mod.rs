@@ -1,6 +1,7 @@
 //! Protobuf. `protox` compiles schemas, and `prost-reflect` encodes, and decodes what is not a plain field.
 
 mod known;
+mod maps;
 mod projection;
 mod tree;
 mod write;

@@ -9,6 +9,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::known::Known;
+use super::maps;
 use super::tree::{self, Symbols};
 use crate::cell::Cell;
 use crate::error::Error;
@@ -57,18 +58,23 @@ pub(super) fn new(message: &MessageDescriptor, wanted: &Wanted<'_>) -> Result<Bo
     let columns = Vec::from_iter(places.into_iter().enumerate().filter_map(column));
     Ok(match Wire::new(&columns) {
         Some(wire) => Box::new(wire),
-        None => Box::new(Whole { message: message.clone(), columns }),
+        None => Box::new(Whole { message: message.clone(), has_maps: maps::occur_in(message), columns }),
     })
 }
 
 struct Whole {
     message: MessageDescriptor,
+    has_maps: bool,
     columns: Vec<Column>,
 }
 
 impl Projection for Whole {
     fn read<'a>(&'a self, bytes: &mut &'a [u8], cells: &mut [Cell<'a>]) -> Result<(), Error> {
-        let message = DynamicMessage::decode(self.message.clone(), std::mem::take(bytes)).map_err(damaged)?;
+        let mut record = std::mem::take(bytes);
+        let message = DynamicMessage::decode(self.message.clone(), record).map_err(damaged)?;
+        if self.has_maps {
+            maps::check(&self.message, &mut record)?;
+        }
         for Column { number, path, symbols } in &self.columns {
             cells[*number] = tree::leaf(&message, path, symbols)?;
         }
