@@ -118,7 +118,8 @@ fn a_record_that_is_cut_extended_or_a_bomb_is_refused() {
 fn a_map_with_another_wire_type_is_refused_at_any_depth() {
     let text = "syntax = 'proto2';
         message R {
-            map<int32, R> m = 1; optional R inner = 2; repeated R list = 3; optional group G = 4 { optional R inner = 2; }
+            map<int32, R> m = 1; optional R inner = 2; repeated R list = 3;
+            optional group G = 4 { optional R inner = 2; map<int32, int32> same_number = 4; }
             optional int32 id = 5 [default = 1]; extensions 6;
         }
         extend R { optional R more = 6; }";
@@ -154,6 +155,27 @@ fn a_map_with_another_wire_type_is_refused_at_any_depth() {
     let encoder = self::encoder(&self::layout(&sale_fields()));
     let error = schema.decoder(&path, &encoder).unwrap().decode(&encoder, &record, &mut Rows::new()).unwrap_err();
     assert!(error.to_string().ends_with("field 1 has another type than in its schema"), "{error}");
+}
+
+#[test]
+fn a_schema_with_a_malformed_map_entry_is_refused() {
+    let parse = |fields| {
+        let text = format!(
+            "syntax = 'proto3'; message R {{ repeated E m = 1; message E {{ option map_entry = true; {fields} }} }}"
+        );
+        Schema::parse(Language::Protobuf, &text, &[]).map(drop).map_err(|it| it.to_string())
+    };
+    assert_eq!(parse("string key = 1; R value = 2;"), Ok(()));
+    for fields in [
+        "string key = 1;",
+        "string key = 1; int32 value = 3;",
+        "string key = 1; repeated E value = 2;",
+        "repeated string key = 1; int32 value = 2;",
+        "double key = 1; int32 value = 2;",
+        "R key = 1; int32 value = 2;",
+    ] {
+        assert!(parse(fields).is_err_and(|it| it.contains("`R.E` is not a map's entry")), "{fields}");
+    }
 }
 
 fn write(schema: &Schema, fields: &Value, columns: &[(&str, &str)]) -> Result<Vec<u8>, Error> {

@@ -48,7 +48,9 @@ impl File {
         compiler
             .open_file(ROOT)
             .map_err(|error| invalid(format_args!("the Protobuf schema is not valid: {error:?}")))?;
-        compiler.descriptor_pool().get_file_by_name(ROOT).map(Self).ok_or_else(|| invalid("the schema is empty"))
+        let pool = compiler.descriptor_pool();
+        maps::check_entries(&pool)?;
+        pool.get_file_by_name(ROOT).map(Self).ok_or_else(|| invalid("the schema is empty"))
     }
 
     fn message(&self, path: &[usize]) -> Result<MessageDescriptor, Error> {

@@ -73,7 +73,7 @@ impl Projection for Whole {
         let mut record = std::mem::take(bytes);
         let message = DynamicMessage::decode(self.message.clone(), record).map_err(damaged)?;
         if self.has_maps {
-            maps::check(&self.message, &mut record)?;
+            maps::check(&self.message, None, &mut record)?;
         }
         for Column { number, path, symbols } in &self.columns {
             cells[*number] = tree::leaf(&message, path, symbols)?;
