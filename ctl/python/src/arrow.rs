@@ -3,23 +3,49 @@
 use std::ffi::CStr;
 
 use arrow_array::ffi_stream::{FFI_ArrowArrayStream, RecordBatchStreamReader};
-use arrow_array::{RecordBatch, RecordBatchIterator};
-use arrow_schema::SchemaRef;
+use arrow_array::{RecordBatch, RecordBatchIterator, RecordBatchReader};
+use arrow_schema::{ArrowError, SchemaRef};
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
 
 use crate::error::Kind;
+use crate::exit::OpenStream;
 
 const STREAM: &CStr = c"arrow_array_stream";
+const EXITING: &str = "the program is exiting";
 
 /// Takes the stream out of the result of `__arrow_c_stream__`.
 #[allow(unsafe_code)]
-pub fn import(capsule: &Bound<'_, PyCapsule>) -> PyResult<RecordBatchStreamReader> {
+pub fn import(capsule: &Bound<'_, PyCapsule>) -> PyResult<Stream> {
+    let open = OpenStream::admit().ok_or_else(|| Kind::Invalid.because(EXITING))?;
     let stream = capsule.pointer_checked(Some(STREAM))?.cast::<FFI_ArrowArrayStream>();
     // SAFETY: the interface reserves this name for a capsule that owns an `ArrowArrayStream`, and `capsule` keeps it alive.
     // `from_raw` leaves a released stream behind, so the capsule's destructor does not release it again.
     let reader = unsafe { RecordBatchStreamReader::from_raw(stream.as_ptr()) };
-    Ok(reader.map_err(|error| Kind::Invalid.because(format!("reading the table: {error}")))?)
+    let reader = reader.map_err(|error| Kind::Invalid.because(format!("reading the table: {error}")))?;
+    Ok(Stream { reader, open })
+}
+
+/// A program's stream. Reading or dropping it, or dropping one of its batches, may attach the thread: drop the batches first.
+pub struct Stream {
+    reader: RecordBatchStreamReader,
+    /// It is dropped after the reader.
+    open: OpenStream,
+}
+
+impl Iterator for Stream {
+    type Item = Result<RecordBatch, ArrowError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let refusal = || Some(Err(ArrowError::ExternalError(EXITING.into())));
+        self.open.read(|| self.reader.next()).unwrap_or_else(refusal)
+    }
+}
+
+impl RecordBatchReader for Stream {
+    fn schema(&self) -> SchemaRef {
+        self.reader.schema()
+    }
 }
 
 #[pyclass(frozen, module = "ringfleet._native")]

@@ -9,6 +9,7 @@ mod connection;
 mod deploy;
 mod error;
 mod event_loop;
+mod exit;
 mod history;
 mod library;
 mod packages;
@@ -24,7 +25,7 @@ use pyo3::prelude::*;
 
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    event_loop::stop_at_exit(module)?;
+    exit::register(module)?;
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add_function(wrap_pyfunction!(connection::connect, module)?)?;
     module.add_function(wrap_pyfunction!(tables::describe_model, module)?)?;

@@ -12,7 +12,7 @@ use pyo3_async_runtimes::tokio::get_runtime;
 use ringfleet_env::Env;
 
 use crate::error::{Error, Result};
-use crate::event_loop;
+use crate::{event_loop, exit};
 
 /// How often a blocked thread lets Python handle signals, such as Ctrl-C.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
@@ -94,7 +94,7 @@ impl Pending {
 
     /// Returns `(result, None)` if the operation ends at once, as most tells do, and `(None, awaitable)` otherwise.
     fn start<'py>(&self, py: Python<'py>) -> PyResult<(Option<Output>, Option<Bound<'py, PyAny>>)> {
-        if event_loop::has_stopped() {
+        if exit::has_stopped() {
             return Ok((Some(self.wait(py)?), None));
         }
         let mut future = self.take()?;

@@ -5,7 +5,6 @@ use std::pin::pin;
 use std::time::Duration;
 
 use arrow_array::RecordBatchReader;
-use arrow_array::ffi_stream::RecordBatchStreamReader;
 use pyo3::prelude::*;
 use ringfleet_client::Tell;
 use ringfleet_client::event_time::{END_MS, Fate, Pacer, Rule, Step, Stored, Supply, watermark_kind};
@@ -13,7 +12,7 @@ use ringfleet_config::by_name::NamedSet;
 use ringfleet_records::arrow::{BatchBuilder, BatchEncoder};
 use ringfleet_records::{KeyForm, Rows, TimeField};
 
-use crate::arrow::Batches;
+use crate::arrow::{Batches, Stream};
 use crate::connection::Cluster;
 use crate::error::{Error, Kind, Result};
 use crate::pending::env;
@@ -52,7 +51,7 @@ struct Sender<'a> {
 pub async fn tell(
     cluster: &Cluster,
     (set, message): (&NamedSet, &str),
-    mut reader: RecordBatchStreamReader,
+    mut reader: Stream,
     (key_column, form): (&str, KeyForm),
     timing: Option<Timing>,
 ) -> Result<(usize, Option<Batches>)> {

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use arrow_array::RecordBatchReader;
-use arrow_array::ffi_stream::RecordBatchStreamReader;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::PyCapsule;
@@ -28,7 +27,7 @@ pub enum Source {
     Path(PathBuf),
     /// The content of a file.
     Bytes(PyBackedBytes),
-    Stream(RecordBatchStreamReader),
+    Stream(arrow::Stream),
 }
 
 impl Source {
@@ -125,7 +124,7 @@ fn encoder(schema: &TableSchema) -> Result<Encoder> {
     }
 }
 
-fn encode(reader: RecordBatchStreamReader, schema: &TableSchema) -> Result<Vec<u8>> {
+fn encode(reader: arrow::Stream, schema: &TableSchema) -> Result<Vec<u8>> {
     let mut encoder = BatchEncoder::of(encoder(schema)?, &reader.schema()).map_err(invalid)?;
     let (mut bytes, mut rows) = (Vec::new(), Rows::new());
     for batch in reader {

@@ -342,6 +342,93 @@ def test_an_exit_handler_can_finish_and_cancel_awaitables() -> None:
     assert subprocess.check_output([sys.executable, "-c", LATE_HANDLER], text=True, timeout=120) == "7\ncancelled awake\n"
 
 
+ABANDONED_STREAM = """
+import asyncio, os, signal, sys, threading, time
+import pyarrow as pa, ringfleet
+
+name, how, producer = sys.argv[1:]
+batch, started = pa.record_batch({"key": [1], "amount": [1]}), threading.Event()
+
+def batches():
+    yield batch
+    started.set()
+    if how == "interrupt":
+        os.kill(os.getpid(), signal.SIGINT)
+    if producer == "blocks":
+        threading.Event().wait()
+    while True:
+        time.sleep(0.001)
+        if producer == "yields":
+            yield batch
+
+async def cancel(stream):
+    cluster = await ringfleet.aio.connect(timeout=60)
+    telling = asyncio.ensure_future(cluster.tell_table(name, "Add", stream))
+    await asyncio.to_thread(started.wait)
+    telling.cancel()
+
+signal.signal(signal.SIGINT, signal.default_int_handler)
+cluster, stream = ringfleet.connect(timeout=60), pa.RecordBatchReader.from_batches(batch.schema, batches())
+if how == "cancel":
+    asyncio.run(cancel(stream))
+else:
+    try:
+        cluster.tell_table(name, "Add", stream)
+    except KeyboardInterrupt:
+        pass
+cluster.tell(name, 2, "Add", {"amount": 5})
+print(cluster.ask(name, 2, "Read")["total"])
+"""
+
+
+@pytest.mark.parametrize("producer", ["polls", "yields", "blocks"])
+@pytest.mark.parametrize("how", ["interrupt", "cancel"])
+def test_a_program_exits_cleanly_while_its_generator_is_read(new_set: NewSet, how: str, producer: str) -> None:
+    command = [sys.executable, "-c", ABANDONED_STREAM, new_set("counter"), how, producer]
+    assert subprocess.check_output(command, text=True, timeout=120) == "5\n"
+
+
+DAEMON_STREAMS = """
+import sys, threading, time
+import pyarrow as pa, ringfleet
+
+batch, started = pa.record_batch({"key": [1], "amount": [1]}), threading.Barrier(3)
+
+def batches(wait):
+    started.wait()
+    try:
+        wait()
+    except SystemExit:
+        return
+    yield batch
+
+def poll():
+    while True:
+        time.sleep(0.001)
+
+def tell(wait):
+    try:
+        return cluster.tell_table(sys.argv[1], "Add", pa.RecordBatchReader.from_batches(batch.schema, batches(wait)))
+    except ringfleet.Error as error:
+        return "refused" if "the program is exiting" in str(error) else error
+
+def tell_twice():
+    print(tell(poll), flush=True)
+    print(tell(poll), flush=True)
+
+cluster = ringfleet.connect(timeout=60)
+threading.Thread(target=tell_twice, daemon=True).start()
+# This one keeps the exit waiting.
+threading.Thread(target=tell, args=(threading.Event().wait,), daemon=True).start()
+started.wait()
+"""
+
+
+def test_the_exit_fails_a_daemons_stream_and_admits_no_other(new_set: NewSet) -> None:
+    command = [sys.executable, "-c", DAEMON_STREAMS, new_set("counter")]
+    assert subprocess.check_output(command, text=True, timeout=120) == "refused\nrefused\n"
+
+
 def test_thousands_of_concurrent_asks_may_be_the_first_use_of_a_set(new_set: NewSet) -> None:
     async def main() -> list[int]:
         async with await ringfleet.aio.connect(timeout=60) as cluster:

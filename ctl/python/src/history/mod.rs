@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arrow_array::RecordBatchReader;
-use arrow_array::ffi_stream::RecordBatchStreamReader;
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
 use ringfleet_client::event_time::END_MS;
@@ -69,7 +68,7 @@ impl Meter {
 /// Files, or a table.
 pub enum Data {
     Path(PathBuf),
-    Stream(RecordBatchStreamReader),
+    Stream(arrow::Stream),
 }
 
 /// The name of a message, and its rows.
