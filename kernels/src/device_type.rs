@@ -190,6 +190,13 @@ impl DeviceType {
         self.has("constexpr u32 WIDTH = WIDTH_")
     }
 
+    /// The stack that buffers the sends of one invocation: an `Outgoing` for each, and the rest of a long message (`device/ctx.cuh`).
+    #[must_use]
+    pub fn send_buffer_bytes(&self) -> u32 {
+        const OUTGOING_BYTES: u32 = 128;
+        self.max_sends * (OUTGOING_BYTES + (self.message_slots() - 1) * PAYLOAD_BYTES_MAX as u32)
+    }
+
     /// Whether a batch of its handlers can take seconds, so that each invocation shows progress (`device/progress.cuh`).
     #[must_use]
     pub fn may_run_long(&self) -> bool {

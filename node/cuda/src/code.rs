@@ -4,10 +4,10 @@
 //! one with the only type in use. So the final kernel has the types of the deployed sets and no others. It is optimised on a thread while
 //! a slower kernel runs, and the two change places between two batches ([`super::engine::CudaEngine::poll_code`]).
 //!
-//! The slower kernel is the one that the device [started](crate::start) with, which has all lane types. A set of a type that the final
+//! The slower kernel is the one that the device [started](crate::start) with, which has most lane types. A set of a type that the final
 //! kernel lacks brings it back, so nothing waits for the compiler.
 //!
-//! Without such a kernel, or if a wide type is in use, the shards of a new type wait for a fast-compile build. Types that come together
+//! Without such a kernel, or if a type that it lacks is in use, the shards of a new type wait for a fast-compile build. Types that come together
 //! are built together. If that fails, each is built alone with those that run, so that one whose code cannot be made takes no other with it.
 
 use std::collections::BTreeSet;
@@ -21,6 +21,7 @@ use super::compile::{Compiling, compile_cached, compiled_before};
 use super::driver::Gpu;
 use super::error::CudaError;
 use super::kernel::unit_of;
+use super::start;
 
 /// How long further types may join a build that shards wait for.
 const COLLECT_NS: u64 = 50_000_000;
@@ -113,12 +114,12 @@ impl Code {
     }
 
     fn lane_types(&self) -> Vec<u16> {
-        (0..self.linked).filter(|ty| !self.types[usize::from(*ty)].is_wide()).collect()
+        (0..self.linked).filter(|ty| start::takes(&self.types[usize::from(*ty)])).collect()
     }
 
     /// The start kernel, if it has all of these types.
     fn start_kernel_with(&self, types: &[u16]) -> Option<Arc<[u8]>> {
-        let is_in_it = |ty: &u16| *ty < self.linked && !self.types[usize::from(*ty)].is_wide();
+        let is_in_it = |ty: &u16| *ty < self.linked && start::takes(&self.types[usize::from(*ty)]);
         self.of_lane_types.clone().filter(|_| types.iter().all(is_in_it))
     }
 
@@ -323,6 +324,18 @@ mod tests {
         let code = Code::started(&types, Some(Arc::from([])), PathBuf::new());
         assert_eq!(code.loaded(), [0, 2]);
         assert!(code.start_kernel_with(&[2]).is_some() && code.start_kernel_with(&[1, 2]).is_none());
+    }
+
+    #[test]
+    fn the_start_kernel_has_no_type_whose_sends_take_over_4_kib() {
+        for (max_sends, slots, is_in_it) in [(32, 1, true), (33, 1, false), (16, 5, true), (17, 5, false)] {
+            let mut types = ringfleet_kernels::shipped();
+            types[1].max_sends = max_sends;
+            types[1].text.push_str(&format!("static constexpr u32 MESSAGE_SLOTS = {slots};"));
+            let code = Code::started(&types, Some(Arc::from([])), PathBuf::new());
+            let found = (code.loaded().contains(&1), code.start_kernel_with(&[1, 2]).is_some());
+            assert_eq!(found, (is_in_it, is_in_it), "{max_sends} sends of {slots} slots");
+        }
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub struct Host<'a> {
 
 /// Who runs an engine.
 pub enum Owner<'a> {
-    /// A device process. The first kernel has all lane types if it can ([`start`]).
+    /// A device process. The first kernel has the lane types if it can ([`start`]).
     Process(Host<'a>),
     /// Whoever drives it. The first kernel is optimised, and has the first so many types.
     Driver { loaded: usize },

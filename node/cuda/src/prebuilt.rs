@@ -1,4 +1,4 @@
-//! Kernels that `ringfleet compile` built ahead of time: one portable kernel for each architecture, with all lane types of a program.
+//! Kernels that `ringfleet compile` built ahead of time: one portable kernel for each architecture, with the types of a program's start kernel.
 //!
 //! A file is a cubin, the key of its unit and a checksum. The key covers the sources and options, but neither the compiler nor the driver:
 //! every CUDA 13 driver loads the cubins of every NVRTC 13. Nodes only read these files.

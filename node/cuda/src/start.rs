@@ -1,5 +1,5 @@
-//! The kernel that a device process starts with. It has all lane types, so that none of their sets waits for the compiler
-//! (the module `code`). Wide types are compiled when they are first used, so a program that has some starts as fast as one that has none.
+//! The kernel that a device process starts with. It has the program's lane types, so that their sets do not wait for the compiler
+//! (the module `code`). Those that it [leaves out](takes) are compiled when they are first used, and cost nothing until then.
 //!
 //! It is the first of these that loads: a [`prebuilt`] one, a fast-compile build of those types, and a kernel without types.
 //! Each also has the type that the [start check](crate::trial) runs, behind the others. No set of a node can have it.
@@ -24,6 +24,8 @@ use crate::types::device_type;
 const MODE_VARIABLE: &str = "RINGFLEET_GPU_START";
 /// Half of the time that an agent gives a GPU to start. A build that takes longer goes on in the background, into the cache.
 const BUILD_LIMIT: Duration = Duration::from_secs(45);
+/// The driver reserves a kernel's largest stack for every thread that the GPU can hold: on an H200, 1.1 GB for this buffer.
+const SEND_BUFFER_BYTES_MAX: u32 = 4 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
@@ -108,10 +110,16 @@ impl Start {
     }
 }
 
-/// The types of a start kernel: the lane types among these, and then that of the start check.
+/// Whether a start kernel has this type. A wide one would make the build slow, and a large send buffer the stacks large.
+#[must_use]
+pub fn takes(ty: &DeviceType) -> bool {
+    !ty.is_wide() && ty.send_buffer_bytes() <= SEND_BUFFER_BYTES_MAX
+}
+
+/// The types of a start kernel: those of these that it [`takes`], and then that of the start check.
 pub(crate) fn start_types(types: &[DeviceType]) -> Result<Vec<DeviceType>, CudaError> {
     let probe = device_type(ringfleet_probes::START_TYPE)?;
-    Ok(types.iter().filter(|ty| !ty.is_wide()).cloned().chain([probe]).collect())
+    Ok(types.iter().filter(|ty| takes(ty)).cloned().chain([probe]).collect())
 }
 
 /// Loads the first kernel. `warn` is told of each better one that could not be used.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use ringfleet_gpu::cuda::compile::{measure, nvrtc_version};
+use ringfleet_gpu::cuda::start;
 use ringfleet_gpu::cuda::types::device_types;
 use ringfleet_kernels::source::MAIN_NAME;
 use ringfleet_kernels::{Arch, Geometry, Unit, Variant};
@@ -101,7 +102,7 @@ fn full_archs_planted_local_accesses_break_the_budget() {
 fn full_archs_the_start_kernel_keeps_its_budget_of_stack() {
     require_the_compiler_of_the_budgets();
     let mut types = device_types(&ringfleet_actors::types()).expect("shipped types have device code");
-    types.retain(|ty| !ty.is_wide());
+    types.retain(start::takes);
     let resources =
         measure(&Unit::portable(HOPPER, &types).expect("possible")).unwrap_or_else(|error| panic!("{error}"));
     println!("{resources:?}");

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use ringfleet_actor::{TypeDescriptor, TypeRegistry};
 use ringfleet_gpu::cuda::compile::nvrtc_version;
-use ringfleet_gpu::cuda::prebuilt;
 use ringfleet_gpu::cuda::types::runnable;
+use ringfleet_gpu::cuda::{prebuilt, start};
 use serde::Serialize;
 
 use super::check::{in_parallel, no_compiler};
@@ -56,8 +56,7 @@ pub fn run(linked: &[&'static TypeDescriptor], format: Format, args: &CompileArg
     if types.is_empty() {
         return Err(CtlError::failed(ATTEMPT, "this build has no actor type that runs on GPUs"));
     }
-    // A start kernel has none of these.
-    types.retain(|ty| !ty.is_wide());
+    types.retain(start::takes);
     let folder = args.dir.clone().unwrap_or_else(prebuilt::folder);
     // Before minutes are spent on what cannot be kept.
     std::fs::create_dir_all(&folder)
