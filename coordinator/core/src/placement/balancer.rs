@@ -127,7 +127,7 @@ impl Balancer {
         {
             let chatty = self.measurements.exceeds_links(set.set);
             let automatic = (is_due(set) && set.rebalances()).then_some(MoveCause::Capacity);
-            let inventory = inventory.get_or_insert_with(|| Inventory::of(planning));
+            let inventory = inventory.get_or_insert_with(|| Inventory::looking_ahead(planning));
             let moves = inventory.plan(set, set.requested().or(automatic), chatty).moves;
             let is_quiet = planning.migrations.count_of_set(set.set) == 0 && planning.standstill(set.set).is_none();
             if moves.is_empty() && is_quiet && (is_due(set) || set.requested().is_some()) {

@@ -1,5 +1,6 @@
 //! Memory and shards of every device that is up. A moving shard takes memory at both ends.
 
+use super::followers::Followers;
 use super::{Member, Move, Obstacle, Planning, Residence, SetRecord};
 use crate::planner;
 use crate::work;
@@ -105,11 +106,23 @@ pub(super) struct Inventory<'a> {
     pub(super) devices: BTreeMap<(u32, u16), Device<'a>>,
     /// Where each resident shard will be, by packed id.
     pub(super) homes: BTreeMap<u32, Residence>,
+    /// Whether it was made by [`Self::looking_ahead`]. If not, `followers` is empty.
+    pub(super) looks_ahead: bool,
+    pub(super) followers: Followers,
 }
 
 impl<'a> Inventory<'a> {
+    /// Its rebalances know that followers come along with a shard, and that a set's migrations give their room back.
+    ///
+    /// Never use it to apply a log record: the result must be the one that released coordinators compute.
+    pub(super) fn looking_ahead(planning: Planning<'a>) -> Self {
+        let inventory = Self::of(planning);
+        Self { looks_ahead: true, followers: Followers::of(planning, &inventory.homes), ..inventory }
+    }
+
     pub(super) fn of(planning: Planning<'a>) -> Self {
-        let mut inventory = Self { planning, devices: BTreeMap::new(), homes: BTreeMap::new() };
+        let (devices, homes, followers) = Default::default();
+        let mut inventory = Self { planning, devices, homes, looks_ahead: false, followers };
         for member in planning.members.alive() {
             let table_bytes = planning.tables.bytes_on(member, planning.sets);
             let devices = member.devices.iter().zip(planner::islands(&member.devices));
@@ -162,6 +175,7 @@ impl<'a> Inventory<'a> {
 
     pub(super) fn set_home(&mut self, shard: u32, home: Residence) {
         let before = self.homes.insert(shard, home);
+        self.followers.moved(shard, before, home);
         for (worker, change) in before.map(|worker| (worker, -1)).into_iter().chain([(home, 1)]) {
             let Some(device) = self.device_mut(worker) else { continue };
             let count = &mut device.planned[usize::from(worker.worker)];

@@ -62,6 +62,17 @@ impl Inventory<'_> {
         counts
     }
 
+    /// How many copies of the set's shards a device will drop when their migrations end.
+    ///
+    /// If a rebalance did not count on that room, its goal would change with each move, and it might never end.
+    fn vacating(&self, set: &SetRecord, device: &Device<'_>) -> u32 {
+        let active =
+            self.planning.migrations.active().filter(|it| self.looks_ahead && it.plan.shard_id().set.0 == set.set);
+        let dropped = active
+            .map(|it| if self.homes.get(&it.plan.shard) == Some(&it.plan.target) { it.source } else { it.plan.target });
+        dropped.filter(|&end| end == device.worker(end.worker)).count() as u32
+    }
+
     /// The workers of a device that have shards of the set, and up to `wanted` of its emptiest others.
     fn slots(&self, set: &SetRecord, device: &Device<'_>, staying: &Counts, wanted: usize, mode: Mode) -> Vec<Slot> {
         let own = staying.range(device.worker(0)..=device.worker(u16::MAX));
@@ -69,7 +80,8 @@ impl Inventory<'_> {
         let closed = self.planning.obstacle(set, device.member, device.report.index).is_some()
             || (mode == Mode::Unblock && device.room(set) == 0)
             || (mode != Mode::Start && !device.member.placement.profile.can_migrate);
-        let room = device.room(set).saturating_add(if mode.moves_any() { own_total } else { 0 });
+        let room =
+            device.room(set).saturating_add(if mode.moves_any() { own_total + self.vacating(set, device) } else { 0 });
         let crowd = ((device.total - u64::from(own_total)) << 16) / u64::from(device.report.workers);
         // A set whose worker limit fits in one GPU stays together on it. Any other uses all GPUs of the node.
         let island = if set.bound() <= device.report.workers.into() { device.island } else { device.report.index };
@@ -225,10 +237,12 @@ impl Inventory<'_> {
             return;
         }
         let staying = self.staying(set);
+        let correction = self.followers.corrections(self.homes_of(set));
         for kind in [DeviceKind::Gpu, DeviceKind::Cpu] {
             let devices = self.devices.values().filter(|device| device.report.kind == kind);
             let mut slots: Vec<_> =
                 devices.flat_map(|device| self.slots(set, device, &staying, quota.len(), Mode::Evacuate)).collect();
+            slots.iter_mut().for_each(|slot| slot.others = slot.others.saturating_add_signed(correction(slot.worker)));
             slots.sort_by_key(|slot| (slot.others, slot.worker.worker));
             let is_single =
                 |slot: &&Slot| [&*quota, &staying].iter().all(|counts| counts.get(&slot.worker) == Some(&1));

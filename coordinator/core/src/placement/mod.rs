@@ -25,6 +25,7 @@ mod admission;
 mod balancer;
 mod devices;
 mod eligibility;
+mod followers;
 mod gathering;
 mod holds;
 mod invariants;

@@ -97,7 +97,7 @@ impl Planning<'_> {
     /// The moves that a rebalance of one set, or of all, would make now.
     pub(crate) fn rebalance_plan(&self, set: Option<&str>) -> Result<AdminAnswer, Refusal> {
         let only = set.map(|name| self.sets.active(name)).transpose()?;
-        let mut inventory = Inventory::of(*self);
+        let mut inventory = Inventory::looking_ahead(*self);
         let sets = self.sets.in_planning_order().into_iter().filter(|set| only.is_none_or(|only| only == set.set));
         let all: Vec<_> = sets.flat_map(|set| inventory.plan(set, Some(MoveCause::Rebalance), false).moves).collect();
         let moves = all.iter().take(MOVES_LISTED_MAX).map(|plan| self.move_info(plan)).collect();
@@ -113,7 +113,7 @@ impl Planning<'_> {
             if info.pending == 0 && !self.is_unsettled(set) {
                 continue;
             }
-            let inventory = inventory.get_or_insert_with(|| Inventory::of(*self));
+            let inventory = inventory.get_or_insert_with(|| Inventory::looking_ahead(*self));
             let plan = inventory.plan(set, set.requested(), false);
             info.moving += plan.moves.len() as u32;
             let problem = if info.pending > 0 && self.placement.gathering.is_some() {

@@ -187,6 +187,60 @@ fn bad_requests_are_refused_with_reason_and_remedy() {
     refused(fleet.apply("a", 2, "colocate_with: b"), RefusalCode::BadRequest, "itself follows `a`");
 }
 
+/// Runs steps, each a kind of command and its node, number and set, and then lets the cluster settle.
+fn assert_settles(steps: &[(i32, u32, u16, &str)]) {
+    let nodes =
+        [devices(&[2]), devices(&[1, 1]), gpus(&[2], 7 * SHARD_BYTES, &[]), gpus(&[1, 3], 2 * SHARD_BYTES, &[])];
+    let policies = ["", "strategy: pack", "device: cpu", "nodes: [n1, n3]", "colocate_with: a", "rebalance: manual"];
+    let mut fleet = Fleet::of(nodes.clone());
+    for set in ["a", "b", "c"] {
+        fleet.apply(set, 6, "");
+    }
+    for &(kind, node, number, set) in steps {
+        let views = fleet.cluster.state.migration_views();
+        match (kind, views.get(usize::from(number) % views.len().max(1))) {
+            (0, _) => _ = fleet.apply(set, 6, policies[usize::from(number)]),
+            (1, _) => _ = fleet.cluster.scale(set, node, false),
+            (2, _) => _ = fleet.move_shard(set, number, node),
+            (3, _) => {
+                _ = fleet
+                    .cordon(node, [None, Some(CordonMode::Cordon), Some(CordonMode::Drain)][usize::from(number % 3)])
+            }
+            (4, _) => _ = fleet.run(PlacementCommand::Rebalance { set: None }),
+            (5, _) if number < 2 => {
+                fleet.lose(node);
+                fleet.join(node, nodes[node as usize - 1].clone());
+            }
+            (6, Some(view)) => fleet.report(view.target.node, view.id, failed(node == 1)),
+            (7..12, Some(&view)) => fleet.advance(view),
+            _ => _ = fleet.lead(),
+        }
+        let owners = fleet.cluster.state.shards().filter_map(|(_, shard)| shard.owner);
+        let spare = fleet.cluster.state.placement().migrations().active().map(|active| active.spare_end());
+        assert!(owners.chain(spare).filter(|at| at.incarnation == fleet.incarnation(3)).count() <= 7);
+    }
+    fleet.settle(30);
+    for node in 1..5 {
+        fleet.cordon(node, None);
+    }
+    fleet.settle(5);
+    assert!(fleet.kept_state() || fleet.cluster.state.shards_lost() > 0);
+    for set in fleet.cluster.state.sets() {
+        // After a loss, the workers that a limited set still has may be full.
+        let waits = fleet.spread(set.name()).iter().sum::<usize>() < 6;
+        let problem = fleet.problem(set.name());
+        assert!(if waits { problem.contains("worker limit") } else { problem.is_empty() }, "{problem}");
+        assert!(fleet.cluster.counts(fleet.set(set.name())).len() <= set.bound() as usize);
+    }
+}
+
+#[test]
+fn a_scale_ends_though_its_own_moves_fill_a_gpu() {
+    let before = [(1, 3, 0, "a"), (6, 1, 0, "a"), (0, 1, 0, "a"), (5, 4, 0, "a"), (2, 1, 1, "b")];
+    let limits = [(0, 1, 3, "c"), (5, 1, 2, "a"), (0, 1, 0, "a"), (1, 2, 0, "c")];
+    assert_settles(&[&before[..], &limits].concat());
+}
+
 proptest! {
     #![proptest_config(ringfleet_seed::cases!())]
 
@@ -194,44 +248,6 @@ proptest! {
     fn any_history_settles_within_memory_and_loses_state_only_with_a_node(
         steps in prop::collection::vec((0..14, 1u32..5, 0u16..6, prop::sample::select(&["a", "b", "c"][..])), 0..40),
     ) {
-        let nodes = [devices(&[2]), devices(&[1, 1]), gpus(&[2], 7 * SHARD_BYTES, &[]), gpus(&[1, 3], 2 * SHARD_BYTES, &[])];
-        let policies = ["", "strategy: pack", "device: cpu", "nodes: [n1, n3]", "colocate_with: a", "rebalance: manual"];
-        let mut fleet = Fleet::of(nodes.clone());
-        for set in ["a", "b", "c"] {
-            fleet.apply(set, 6, "");
-        }
-        for (kind, node, number, set) in steps {
-            let views = fleet.cluster.state.migration_views();
-            match (kind, views.get(usize::from(number) % views.len().max(1))) {
-                (0, _) => _ = fleet.apply(set, 6, policies[usize::from(number)]),
-                (1, _) => _ = fleet.cluster.scale(set, node, false),
-                (2, _) => _ = fleet.move_shard(set, number, node),
-                (3, _) => _ = fleet.cordon(node, [None, Some(CordonMode::Cordon), Some(CordonMode::Drain)][usize::from(number % 3)]),
-                (4, _) => _ = fleet.run(PlacementCommand::Rebalance { set: None }),
-                (5, _) if number < 2 => {
-                    fleet.lose(node);
-                    fleet.join(node, nodes[node as usize - 1].clone());
-                }
-                (6, Some(view)) => fleet.report(view.target.node, view.id, failed(node == 1)),
-                (7..12, Some(&view)) => fleet.advance(view),
-                _ => _ = fleet.lead(),
-            }
-            let owners = fleet.cluster.state.shards().filter_map(|(_, shard)| shard.owner);
-            let spare = fleet.cluster.state.placement().migrations().active().map(|active| active.spare_end());
-            prop_assert!(owners.chain(spare).filter(|at| at.incarnation == fleet.incarnation(3)).count() <= 7);
-        }
-        fleet.settle(30);
-        for node in 1..5 {
-            fleet.cordon(node, None);
-        }
-        fleet.settle(5);
-        prop_assert!(fleet.kept_state() || fleet.cluster.state.shards_lost() > 0);
-        for set in fleet.cluster.state.sets() {
-            // After a loss, the workers that a limited set still has may be full.
-            let waits = fleet.spread(set.name()).iter().sum::<usize>() < 6;
-            let problem = fleet.problem(set.name());
-            prop_assert!(if waits { problem.contains("worker limit") } else { problem.is_empty() }, "{}", problem);
-            prop_assert!(fleet.cluster.counts(fleet.set(set.name())).len() <= set.bound() as usize);
-        }
+        assert_settles(&steps);
     }
 }

@@ -76,6 +76,36 @@ fn packed_sets_take_a_node_each_and_a_colocated_set_follows_shard_by_shard() {
 }
 
 #[test]
+fn a_shard_does_not_flee_from_the_shards_that_follow_it() {
+    for followers in [1, 3] {
+        let mut fleet = Fleet::of([devices(&[1])]);
+        fleet.apply("a", 1, "");
+        fleet.apply("c", followers, "colocate_with: a");
+        fleet.join(2, devices(&[1]));
+        assert_eq!(fleet.settle(5), 0, "an empty worker is no better");
+
+        fleet.cordon(2, Some(CordonMode::Cordon));
+        fleet.apply("b", 1, "rebalance: manual");
+        fleet.cordon(2, None);
+        let followers = usize::from(followers);
+        assert_eq!(fleet.settle(5), 1 + followers as u64, "it is better than one with another set");
+        assert_eq!(["a", "b", "c"].map(|set| fleet.spread(set)), [[0, 1], [1, 0], [0, followers]]);
+    }
+}
+
+#[test]
+fn two_sets_with_followers_part_once() {
+    let mut fleet = Fleet::of([devices(&[1])]);
+    for (leader, follower) in [("a", "c"), ("b", "d")] {
+        fleet.apply(leader, 1, "");
+        fleet.apply(follower, 3, &format!("colocate_with: {leader}"));
+    }
+    fleet.join(2, devices(&[1]));
+    assert_eq!(fleet.settle(5), 4);
+    assert_eq!(["a", "c", "b", "d"].map(|set| fleet.spread(set)), [[0, 1], [0, 3], [1, 0], [3, 0]]);
+}
+
+#[test]
 fn scale_migrates_as_few_shards_as_possible() {
     let mut fleet = Fleet::of(vec![devices(&[2]); 3]);
     fleet.apply("a", 48, "");
