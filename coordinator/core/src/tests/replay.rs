@@ -1,5 +1,5 @@
-//! A log means the same in every release (C1): long random histories lead to the snapshots and replies that they led to in 5e14d803.
-//! Those that reach rules 4 have digests of their own.
+//! A log means the same in every release (C1): long random histories lead to the recorded snapshots and replies.
+//! They include what the leader proposes. Those that reach rules 4 have digests of their own.
 //!
 //! The seeds are fixed, because the digests were recorded for them. `docs/internals/formats.md` says when a digest may change.
 
