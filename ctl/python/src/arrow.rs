@@ -1,10 +1,11 @@
 //! The Arrow PyCapsule interface, which PyArrow, pandas, Polars and DuckDB share. Buffers are not copied.
 
-use std::ffi::CStr;
+use std::ffi::{CStr, c_long, c_ulong};
 
 use arrow_array::ffi_stream::{FFI_ArrowArrayStream, RecordBatchStreamReader};
 use arrow_array::{RecordBatch, RecordBatchIterator, RecordBatchReader};
 use arrow_schema::{ArrowError, SchemaRef};
+use pyo3::ffi;
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
 
@@ -45,6 +46,24 @@ impl Iterator for Stream {
 impl RecordBatchReader for Stream {
     fn schema(&self) -> SchemaRef {
         self.reader.schema()
+    }
+}
+
+/// A thread that calls a stream's producer, by Python's number for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct ReadingThread(c_ulong);
+
+#[allow(unsafe_code)]
+impl ReadingThread {
+    pub fn current() -> Self {
+        // SAFETY: it only returns the calling thread's number, and needs no attachment.
+        Self(unsafe { ffi::PyThread_get_thread_ident() })
+    }
+
+    /// Raises `SystemExit` in the producer, if that runs Python.
+    pub fn interrupt(self, _: Python<'_>) {
+        // SAFETY: the calling thread is attached, and the exception's type is static.
+        unsafe { ffi::PyThreadState_SetAsyncExc(self.0 as c_long, ffi::PyExc_SystemExit) };
     }
 }
 

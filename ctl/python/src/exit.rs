@@ -3,16 +3,15 @@
 //! Two kinds of work attach: delivering a result to an event loop, and reading an Arrow stream whose producer or buffers are Python objects.
 //! An exit handler waits for both, and admits no more.
 
-use std::ffi::{c_long, c_ulong};
 use std::sync::{Mutex, OnceLock};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use pyo3::ffi;
 use pyo3::prelude::*;
 use pyo3_async_runtimes::tokio::get_runtime;
 use tokio::sync::{RwLock, RwLockReadGuard};
 
+use crate::arrow::ReadingThread;
 use crate::pending::{env, is_forked, lock};
 
 /// How long the exit waits for deliveries. Then it goes on without them.
@@ -26,8 +25,8 @@ static EXITING: OnceLock<ThreadId> = OnceLock::new();
 static DELIVERIES: RwLock<()> = RwLock::const_new(());
 /// Read by each open stream.
 static STREAMS: RwLock<()> = RwLock::const_new(());
-/// Python's numbers of the threads that are in a producer.
-static READERS: Mutex<Vec<c_ulong>> = Mutex::new(Vec::new());
+/// The threads that are in a producer.
+static READERS: Mutex<Vec<ReadingThread>> = Mutex::new(Vec::new());
 
 /// From then on an awaitable would never end, so a finaliser that still makes a call has to block.
 pub fn has_stopped() -> bool {
@@ -56,10 +55,8 @@ impl OpenStream {
     }
 
     /// Calls the producer unless the program is exiting. The exit interrupts a call with `SystemExit`.
-    #[allow(unsafe_code)]
     pub fn read<T>(&self, producer: impl FnOnce() -> T) -> Option<T> {
-        // SAFETY: it only returns the calling thread's number, and needs no attachment.
-        let thread = unsafe { ffi::PyThread_get_thread_ident() };
+        let thread = ReadingThread::current();
         lock(&READERS).push(thread);
         let may_read = || self.0.is_none() || !has_stopped();
         // A generator that catches the exception seems to have ended, though rows are missing.
@@ -96,20 +93,12 @@ impl Drop for ExitHandler {
         // A child may have inherited a lock from a thread that it does not have.
         if !is_forked() {
             Python::attach(|py| {
-                interrupt_producers(py);
+                // A generator that polls an idle source would never return by itself.
+                lock(&READERS).iter().for_each(|thread| thread.interrupt(py));
                 wait_for(py, &STREAMS, STREAM_TIMEOUT);
                 wait_for(py, &DELIVERIES, DELIVERY_TIMEOUT);
             });
         }
-    }
-}
-
-/// A generator that polls an idle source would never return by itself.
-#[allow(unsafe_code)]
-fn interrupt_producers(_: Python<'_>) {
-    for thread in lock(&READERS).iter() {
-        // SAFETY: this thread is attached, and the exception's type is static. A thread that runs no Python is ignored.
-        unsafe { ffi::PyThreadState_SetAsyncExc(*thread as c_long, ffi::PyExc_SystemExit) };
     }
 }
 
