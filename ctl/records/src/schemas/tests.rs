@@ -173,9 +173,16 @@ fn a_schema_with_a_malformed_map_entry_is_refused() {
         "repeated string key = 1; int32 value = 2;",
         "double key = 1; int32 value = 2;",
         "R key = 1; int32 value = 2;",
+        "string key = 1; int32 value = 2; R extra = 3;",
     ] {
         assert!(parse(fields).is_err_and(|it| it.contains("`R.E` is not a map's entry")), "{fields}");
     }
+    let extended = "syntax = 'proto2';
+        message R { repeated E m = 1; }
+        message E { option map_entry = true; optional string key = 1; optional int32 value = 2; extensions 3; }
+        extend E { optional R extra = 3; }";
+    let parsed = Schema::parse(Language::Protobuf, extended, &[]).map(drop);
+    assert!(parsed.is_err_and(|it| it.to_string().contains("`E` is not a map's entry")));
 }
 
 fn write(schema: &Schema, fields: &Value, columns: &[(&str, &str)]) -> Result<Vec<u8>, Error> {

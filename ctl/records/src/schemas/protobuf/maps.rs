@@ -14,10 +14,12 @@ pub(super) fn check_entries(pool: &DescriptorPool) -> Result<(), Error> {
         let single = |tag| entry.get_field(tag).filter(|it| it.cardinality() != Cardinality::Repeated);
         let is_key =
             |kind| !matches!(kind, Kind::Double | Kind::Float | Kind::Bytes | Kind::Message(_) | Kind::Enum(_));
-        single(1).is_some_and(|key| is_key(key.kind())) && single(2).is_some()
+        // The library skips any further field, so it would not limit the depth that `check` finds there.
+        let count = entry.fields().len() + entry.extensions().len();
+        count == 2 && single(1).is_some_and(|key| is_key(key.kind())) && single(2).is_some()
     };
     let Some(entry) = pool.all_messages().find(|it| it.is_map_entry() && !is_sound(it)) else { return Ok(()) };
-    let needs = "a single integer, bool or string as field 1, and a single value as field 2";
+    let needs = "a single integer, bool or string as field 1, a single value as field 2, and no other field";
     Err(invalid(format_args!("`{}` is not a map's entry: that has {needs}", entry.full_name())))
 }
 
