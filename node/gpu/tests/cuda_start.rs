@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ringfleet_abi::SetId;
 use ringfleet_actor::TypeDescriptor;
+use ringfleet_actor::prelude::{Ctx, actor, handlers};
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_actors::echo::{Echo, Ping, Pong};
 use ringfleet_actors::hop::{Hop, Hops, HopsAsked, Step};
@@ -32,8 +33,26 @@ const COUNTER: SetId = SetId(2);
 const HOP: SetId = SetId(3);
 const KEYS: u64 = 256;
 
+/// Its send buffer is too large for the start kernel.
+#[actor(name = "spray", width = lane, max_sends = 40)]
+#[derive(Debug, Default)]
+struct Spray {
+    pings: u64,
+}
+
+#[handlers]
+impl Spray {
+    fn on_ping(&mut self, m: &Ping, ctx: &mut Ctx) {
+        self.pings += 1;
+        for key in 0..39u64 {
+            ctx.tell(Counter::at(key), &Add { amount: 5 });
+        }
+        ctx.reply(&Pong { value: m.value, pings: self.pings })
+    }
+}
+
 fn types() -> Vec<&'static TypeDescriptor> {
-    ringfleet_actor::types![Counter, Echo, Hop, Roam]
+    ringfleet_actor::types![Counter, Spray, Echo, Hop, Roam]
 }
 
 #[test]
@@ -228,6 +247,31 @@ fn emulated_start_without_types() {
     assert!(node.builds().starts_with("fast fast"), "{}", node.builds());
     await_optimised(rig, 2);
     assert_eq!(node.builds(), "fast fast optimised");
+}
+
+#[test]
+#[ignore = "entry point of child processes"]
+fn emulated_start_without_a_large_type() {
+    let node = Node::new("large");
+    node.prebuild();
+    let mut device = node.start(1, &[]);
+    assert_eq!((sources(&device), node.builds()), (vec![Source::Prebuilt], String::new()));
+    let rig = &mut drive(&mut device);
+    rig.deploy(COUNTER, "counter", 1, 64);
+    rig.tell_all(COUNTER, (0..39).map(|key| (key, Add { amount: 3 })));
+    rig.deploy(SetId(4), "spray", 1, 16);
+    assert_eq!(rig.ask::<_, Pong>(SetId(4), [1], &Ping { value: 7 }), [Pong { value: 7, pings: 1 }]);
+    assert_eq!(node.builds().matches("fast").count(), 1, "{}", node.builds());
+    let deadline = Deadline::new();
+    while rig.ask::<_, Count>(COUNTER, 0..39, &Read {}).iter().any(|count| count.total != 8) {
+        deadline.look_again("both adds of every counter");
+    }
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_a_type_that_the_start_kernel_lacks_runs_after_one_build() {
+    emulated::run(1, module_path!(), &["emulated_start_without_a_large_type"]);
 }
 
 #[test]

@@ -46,7 +46,9 @@ fn the_kernel_compiles_for_hopper() {
 #[test]
 #[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
 fn the_portable_kernel_compiles() {
-    let types = device_types(&ringfleet_actor::types![ringfleet_actors::sums::Sums]).expect("it has device code");
+    let mut types = device_types(&ringfleet_actor::types![ringfleet_actors::sums::Sums]).expect("it has device code");
+    let bytes = DeviceType { max_sends: 1, ..types[0].clone() }.send_buffer_bytes();
+    types[0].text.push_str(&format!("static_assert(sizeof(Outgoing) == {bytes}, \"the host's size of a send\");\n"));
     let mut unit = Unit::portable(Arch { major: 8, minor: 6 }, &types).expect("possible");
     unit.options[0] = "-arch=compute_86".into();
     assert!(compile_to_ptx(&unit).unwrap_or_else(|error| panic!("{error}")).contains("ringfleet_sizes"));
