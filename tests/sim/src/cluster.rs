@@ -79,9 +79,11 @@ pub fn bounds(scenario: &Scenario) -> Bounds {
     // With three connections a window is twice as wide.
     let windows = usize::from(scenario.nodes.saturating_sub(1)) * 2 * ringfleet_proto::limits::PEER_WINDOW;
     let sent = if scenario.is_short_of_memory() { windows } else { scenario.outbound_max() };
+    // A queue below its limit takes one more run whole, and what is in the worker's ring is pending too.
+    let beyond = ringfleet_proto::limits::PACKED_FRAME_ENVELOPES_MAX + DEVICE.ingress_slots as usize;
     Bounds {
         outbound: sent as u64 + scenario.queue_budget(),
-        pending: DEVICE.workers as u64 * ringfleet_proto::limits::PENDING_WORKER_MAX as u64,
+        pending: DEVICE.workers as u64 * (ringfleet_proto::limits::PENDING_WORKER_MAX + beyond) as u64,
         spill: DEVICE.workers as u64 * DEVICE.spill_slots as u64 + scenario.queue_budget(),
         timers: DEVICE.workers as u64 * DEVICE.timers_max as u64,
     }
