@@ -78,6 +78,10 @@ pub(crate) const REST_NS_PER_MESSAGE: u64 = 8_000;
 pub(crate) const REST_FACTOR_MAX: u64 = 4;
 /// The longest rest after any migrations.
 pub(crate) const REST_MS_MAX: u64 = 1_000;
+/// How long a device's ingress waits for the assignments of a new set. Then its routes are committed without them.
+pub(crate) const NEW_SET_PATIENCE_MS: u64 = 5;
+/// How much longer it waits for the flush of those routes.
+pub(crate) const NEW_SET_FLUSH_MS: u64 = ringfleet_abi::limits::HOLD_MS_MAX - NEW_SET_PATIENCE_MS;
 /// How long a move, a checkpoint or a deletion waits for messages in a worker's ingress. Then the node takes that ingress back.
 pub(crate) const INGRESS_PATIENCE_MS: u64 = 250;
 /// How long they wait for a flush of a device's rings. Then the device returns what is in them.

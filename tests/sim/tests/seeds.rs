@@ -204,3 +204,9 @@ fn full_seeds_a_run_goes_on_until_it_has_had_twenty_faults_unless_it_is_asked_to
 fn seed_2026122598_an_interrupted_add_of_a_coordinator_can_be_repeated() {
     passes(&plan("coordinators", 2_026_122_598, 60));
 }
+
+/// A client's tell reached a relay between the view with the sinks' set and its workers' routes to it.
+#[test]
+fn seed_17_a_message_to_a_set_that_the_client_had_seen_was_a_dead_letter() {
+    passes(&at_t1("peace", 17, 1));
+}

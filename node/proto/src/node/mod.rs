@@ -408,7 +408,7 @@ impl NodeProto {
     /// Appends up to `room` envelopes for the ingress of `device`, in order for each worker and never more than its ring takes;
     /// they count as pushed. The last message may exceed `room`: none is cut. Returns how many.
     pub fn poll_ingress(&mut self, device: DeviceIndex, into: &mut Queue, room: usize) -> usize {
-        self.residence.poll_ingress(device, into, room)
+        self.residence.poll_ingress(self.now, device, into, room)
     }
 
     /// Whether a client's ask was accepted since the last call, so that a reply is worth polling for.
@@ -568,6 +568,7 @@ impl NodeProto {
         self.inbound.expire(now.mono_ns);
         self.parked.expire(now, |message| self.dead_letters.record(message, DeadReason::ClientGone, &mut self.ledger));
         self.report_left();
+        self.residence.advance_waits(now, &mut self.effects);
         self.settle_routes();
         self.links.dial(now, &mut self.effects);
         self.give_up_held(now);
@@ -583,6 +584,7 @@ impl NodeProto {
             self.links.due_ns(),
             self.parked.due_ns(),
             self.residence.left_due_ns(self.now),
+            self.residence.waits_due_ns(),
             self.residence.detours_due_ns(self.now, &self.outbound),
         ];
         // Nothing is sent or answered while the lease is over, so nothing of that is due either.

@@ -11,8 +11,8 @@
 //! ```
 //!
 //! **A new set opens when the device has adopted its routes.** Until then its shards answer `Busy`, because the device would dead-letter
-//! what they send. The routes of a new set also wait until no assignment is under way on the device: an earlier set may have no routes
-//! there yet, and messages to it would be dead-lettered too. So a set waits for earlier ones, even while their code compiles for seconds.
+//! what they send. All sets that are new to a device get their routes together, because they may send to each other. That is when
+//! no assignment is under way on the device, or when messages for its other sets have waited for those routes (`new_sets`).
 //!
 //! **Routes are flushed before a release.** A worker sends under the old route table until it adopts the new one, and `RouteFlushed`
 //! says that all such messages have been consumed. The agent's queue is drained next. So a released shard has handled everything that
@@ -23,6 +23,7 @@
 //! | `sets` | The sets and placement of the view |
 //! | `shards` | The life cycle above, and the pauses that migration and durability ask for |
 //! | `routes` | The devices' versioned route tables |
+//! | `new_sets` | How a device's ingress waits for the routes of new sets (C3) |
 //! | `detours` | How a direct route opens without reordering messages (C3) |
 //! | `returns` | The routes while a device returns what is in its rings (C3) |
 //! | `leaving` | When a release may be reported (C3, C6) |
@@ -32,6 +33,7 @@
 mod detours;
 mod leaving;
 mod members;
+mod new_sets;
 mod queues;
 mod returns;
 mod routes;
@@ -48,6 +50,7 @@ use self::leaving::Leaving;
 #[cfg(test)]
 pub(super) use self::leaving::{CLOSED_MS_MAX, LOST_MS_MAX, OPEN_MS_MAX};
 use self::members::Member;
+use self::new_sets::Wait;
 use self::returns::Return;
 pub(super) use self::sets::{SetEntry, shard_of};
 use super::effects::Effects;
@@ -145,6 +148,9 @@ struct DevicePort {
     routes: ShardTable<RouteTarget>,
     /// Sets whose routes it has not been told yet.
     new_sets: Vec<SetId>,
+    /// Sets whose routes it has been told and has not flushed, with the route version.
+    unflushed_sets: Vec<(SetId, u64)>,
+    wait: Wait,
     /// Assignments under way.
     assigning: u32,
     /// Shards whose set's routes are being adopted.
@@ -157,7 +163,7 @@ struct DevicePort {
     barrier: u64,
     /// Whether routes were told since the last commit.
     routes_changed: bool,
-    /// Whether a shard leaves: the commit does not wait for assignments.
+    /// Whether a shard leaves or ingress waits: the commit does not wait for assignments.
     urgent: bool,
     /// Shards that its workers do not reach directly.
     detours: Detours,
@@ -180,6 +186,8 @@ impl DevicePort {
             workers: (0..config.workers).map(|_| WorkerQueue::new(config.ingress_capacity)).collect(),
             routes: ShardTable::default(),
             new_sets: Vec::new(),
+            unflushed_sets: Vec::new(),
+            wait: Wait::None,
             assigning: 0,
             opening: 0,
             version: 0,

@@ -7,6 +7,7 @@ use super::{Residence, State};
 use crate::node::DeviceAccount;
 use crate::node::effects::Effects;
 use crate::node::worker::WorkerQueue;
+use crate::now::Now;
 
 impl Residence {
     pub fn queue(&self, device: DeviceIndex, worker: WorkerIndex) -> &WorkerQueue {
@@ -56,8 +57,11 @@ impl Residence {
     }
 
     /// Takes envelopes from the queues of a device's workers, round-robin. Returns how many.
-    pub fn poll_ingress(&mut self, device: DeviceIndex, into: &mut Queue, room: usize) -> usize {
+    pub fn poll_ingress(&mut self, now: Now, device: DeviceIndex, into: &mut Queue, room: usize) -> usize {
         let port = &mut self.devices[usize::from(device.0)];
+        if port.holds_ingress(now) {
+            return 0;
+        }
         let workers = port.workers.len();
         let mut taken = 0;
         for turn in 0..workers {

@@ -26,11 +26,13 @@ impl Residence {
         }
     }
 
-    /// Commits changed routes of devices on which no assignment is under way; at once where a shard leaves.
+    /// Commits changed routes of devices on which no assignment is under way; at once where a shard leaves or ingress waits.
     pub fn commit_routes(&mut self, effects: &mut Effects) {
         for at in 0..self.devices.len() {
             let device = DeviceIndex(at as u16);
-            if self.devices[at].assigning == 0 && self.devices[at].returning == Return::Off {
+            let port = &mut self.devices[at];
+            if port.assigning == 0 && port.returning == Return::Off || port.is_pressed() {
+                port.urgent |= port.assigning > 0;
                 self.route_new_sets(device, effects);
             }
             let port = &self.devices[at];
@@ -54,22 +56,27 @@ impl Residence {
         for set in std::mem::take(&mut self.devices[usize::from(device.0)].new_sets) {
             let Some(entry) = self.sets.get(set.0 as usize).copied().flatten() else { continue };
             let port = &mut self.devices[usize::from(device.0)];
-            port.barrier = port.version + 1;
+            let version = port.version + 1;
+            // A release may have told all of its routes already.
+            (port.barrier, port.routes_changed) = (version, true);
+            port.unflushed_sets.push((set, version));
             for index in 0..entry.shards {
                 let shard = ShardId::new(set, ringfleet_abi::ShardIndex(index));
                 let slot = self.resident_of.of(shard).and_then(|slot| slot.checked_sub(1));
-                let version = self.devices[usize::from(device.0)].version + 1;
-                let here = slot
-                    .and_then(|slot| self.residents[slot as usize].as_mut())
-                    .filter(|resident| resident.device == device && matches!(resident.state, State::Opening { .. }));
-                let target = match here {
-                    Some(resident) => {
-                        resident.routed = true;
-                        resident.state = State::Opening { version };
-                        RouteTarget::Worker(resident.worker)
+                let mut target = RouteTarget::Egress;
+                if let Some(slot) = slot
+                    && let Some(resident) = &mut self.residents[slot as usize]
+                    && resident.device == device
+                    && matches!(resident.state, State::Opening { .. })
+                {
+                    resident.state = State::Opening { version };
+                    let port = &mut self.devices[usize::from(device.0)];
+                    if port.returning == Return::Off {
+                        (resident.routed, target) = (true, RouteTarget::Worker(resident.worker));
+                    } else {
+                        port.detours.add(slot);
                     }
-                    None => RouteTarget::Egress,
-                };
+                }
                 self.route(device, shard, target, effects);
             }
         }

@@ -189,7 +189,7 @@ impl Residence {
             for (id, shards) in new {
                 let port = &mut self.devices[at];
                 port.routes.add_set(id, shards, RouteTarget::None);
-                port.new_sets.push(id);
+                port.add_new_set(id);
                 self.tell_set(DeviceIndex(at as u16), id, effects);
             }
         }

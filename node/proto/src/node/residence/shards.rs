@@ -161,6 +161,10 @@ impl Residence {
             if port.new_sets.contains(&shard.set) {
                 resident.state = State::Opening { version: 0 };
                 port.opening += 1;
+            } else if let Some(&(_, version)) = port.unflushed_sets.iter().find(|(set, _)| *set == shard.set) {
+                resident.state = State::Opening { version };
+                port.opening += 1;
+                port.detours.add(slot);
             } else {
                 resident.state = State::Live;
                 port.detours.add(slot);
@@ -193,7 +197,9 @@ impl Residence {
     }
 
     pub fn flushed(&mut self, device: DeviceIndex, flushed: u64, now: Now, outbound: &Outbound, effects: &mut Effects) {
-        self.devices[usize::from(device.0)].flushed = flushed;
+        let port = &mut self.devices[usize::from(device.0)];
+        port.flushed = flushed;
+        port.unflushed_sets.retain(|&(_, version)| version > flushed);
         for slot in 0..self.residents.len() as u32 {
             let Some(resident) = self.residents[slot as usize].as_mut().filter(|resident| resident.device == device)
             else {
