@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use ringfleet_coordinator_core::MemberState;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
-use tracing::subscriber::Interest;
+use tracing::subscriber::{Interest, NoSubscriber};
 use tracing::{Dispatch, Event, Metadata, Subscriber};
 
 use crate::checks::Violation;
@@ -26,8 +26,6 @@ use crate::world::name_of;
 const TARGET: &str = "fence";
 
 /// Takes the steps out of the code's own log; everything else goes on to where it went before.
-///
-/// Every run has one: what `tracing` remembers of who listens is of the whole process, and a run without would have it forget the others.
 pub struct FenceLog {
     /// Weak: `tracing` holds its listeners on other threads, too, and what is left of a run must not be dropped there.
     run: (Weak<Cluster>, Weak<Checks>),
@@ -38,10 +36,15 @@ impl FenceLog {
     /// Of one run.
     #[must_use]
     pub fn new(cluster: &Arc<Cluster>, checks: &Arc<Checks>) -> Self {
-        Self {
-            run: (Arc::downgrade(cluster), Arc::downgrade(checks)),
-            before: tracing::dispatcher::get_default(Dispatch::clone),
-        }
+        Self::of((Arc::downgrade(cluster), Arc::downgrade(checks)))
+    }
+
+    fn of(run: (Weak<Cluster>, Weak<Checks>)) -> Self {
+        // While a process has only one subscriber, `tracing` asks the thread that first reaches an event whether anybody listens,
+        // and remembers the answer. A thread without a run would turn the steps off for all.
+        static SECOND: OnceLock<Dispatch> = OnceLock::new();
+        SECOND.get_or_init(|| Dispatch::new(NoSubscriber::new()));
+        Self { run, before: tracing::dispatcher::get_default(Dispatch::clone) }
     }
 }
 
@@ -173,5 +176,18 @@ impl FenceSteps {
         if self.executed.insert(incarnation, now_ms) != Some(now_ms) {
             core.trace.step(core.now_ns(), "executed", &name_of(host), &[("incarnation", incarnation)]);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_is_heard_although_another_thread_reached_it_first() {
+        let is_heard = || tracing::enabled!(target: TARGET, tracing::Level::TRACE);
+        let _listening = tracing::subscriber::set_default(FenceLog::of(Default::default()));
+        assert!(!std::thread::spawn(is_heard).join().expect("it does not panic"));
+        assert!(is_heard());
     }
 }
