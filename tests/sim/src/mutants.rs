@@ -102,7 +102,7 @@ pub const MUTANTS: &[Entry] = &[
     code(Code::HandoverEarly, "handover-early", "C6", "moves", 15, 20),
     at_t1(code(Code::ReleaseEarly, "release-early", "C3", "handovers", 60, 5)),
     code(Code::DuplicateFilterOff, "duplicate-filter-off", "C3", "links", 60, 10),
-    code(Code::GapAccepted, "gap-accepted", "C3", "bursts", 15, 10),
+    at_t1(code(Code::GapAccepted, "gap-accepted", "C3", "overload", 15, 10)),
     at_t1(code(Code::AnotherEpochTaken, "another-epoch-taken", "C3", "returns", 60, 20)),
     at_t1(code(Code::AckBeforeHandled, "ack-before-handled", "C3", "devices", 60, 10)),
     code(Code::LossUntold, "loss-untold", "C3", "leases", 30, 10),
