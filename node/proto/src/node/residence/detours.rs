@@ -34,7 +34,7 @@
 //! end at once, as [`RouteTarget::Hold`] requires. Nothing may be held for a leaving shard when its last flush begins (`leaving`), so
 //! that flush ends holds too. They begin again right afterwards.
 //!
-//! A set that is new to the device has no messages in flight, so its shards get direct routes at once.
+//! A set that is new to the device has no messages in flight, so its shards get direct routes at once, unless `new_sets` cannot wait.
 
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::limits::HOLD_MS_MAX;
