@@ -9,9 +9,12 @@
 //! The flush of the routes ends the wait in any state. From `Pressed` on, the routes are committed although assignments or a return of
 //! the rings are under way, because those may take seconds. Shards that cannot have direct routes yet get them later, through `detours`.
 //!
-//! **Starvation (C9).** The flush needs room in the agent's channels, which may need this ingress to move. So the wait is `Over` before
+//! **Starvation (C9).** The flush needs room in the agent's channels, which may need this ingress to move. So one wait is `Over` before
 //! any worker sheds. CPU workers have the routes by then. A GPU adopts them only after the previous commit's flush, and a group of GPUs
 //! makes a commit of its own for each new set. So on a GPU whose flush takes longer than the wait, such a dead letter remains possible.
+//!
+//! A set that arrives during a wait shares its deadline. One that arrives between `Over` and the next poll starts a second wait with no
+//! ingress in between, and a node whose queue memory is full may then shed.
 
 use ringfleet_abi::SetId;
 
