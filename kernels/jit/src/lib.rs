@@ -7,7 +7,7 @@
 //! | `runtime` | what generated code calls |
 //! | `equality` | compares values with parts |
 //!
-//! A function returns 0 or the code of a fault, whose site it leaves in the [`Env`](runtime::Env). Nothing traps or unwinds.
+//! A function returns 0 or the code of a fault, whose site it leaves in the `Env`. Nothing traps or unwinds.
 
 #![allow(unsafe_code, reason = "runs generated code")]
 

@@ -94,8 +94,8 @@ pub trait Device: Send {
     /// outstanding per worker than the ring has slots is never stopped.
     fn push_ingress(&mut self, envelopes: &[Envelope]) -> usize;
 
-    /// [`Device::push_ingress`] for a queue, which loses what was taken. Each run goes whole to the worker of its
-    /// [route](ringfleet_runs::Run::route). The default is for test doubles: it expands runs here, and routes each message.
+    /// [`Device::push_ingress`] for a queue, which loses what was taken. Each run goes whole to its
+    /// [worker](ringfleet_runs::Run::worker). The default is for test doubles: it expands runs here, and routes each message.
     fn push_queue(&mut self, queue: &mut Queue) -> usize {
         queue.feed(|part| match part {
             Part::Plain(envelopes) => self.push_ingress(envelopes),

@@ -1,4 +1,4 @@
-//! `ringfleet actor list|show`, and the verbs of [uploads](super::uploads).
+//! `ringfleet actor list|show`, and the verbs of [uploads].
 
 use clap::Subcommand;
 use ringfleet_ir::Program;
