@@ -9,7 +9,7 @@ from syntax import Generics, Unwritable, Writer, angled, condition, identifier
 # Traits that are unstable, or that programs do not use as bounds.
 IGNORED_TRAITS = {"Drop", "Freeze", "RefUnwindSafe", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin", "UnwindSafe"}
 # Programs spawn the futures of these crates, so those are checked to be `Send`.
-SPAWNED = ("ringfleet_client", "ringfleet_config", "ringfleet_env", "ringfleet_web")
+SPAWNED = ("ringfleet_client", "ringfleet_config", "ringfleet_env", "ringfleet_sdk", "ringfleet_web")
 # The functions there whose futures were not `Send` when they were released.
 NOT_SEND: set[str] = set()
 

@@ -13,10 +13,10 @@ Json = Any
 Key = tuple[str, tuple[str, ...]]
 
 FORMAT_VERSION = 57
-RELEASED = ("ringfleet", "ringfleet_actor", "ringfleet_client", "ringfleet_env", "ringfleet_web")
+RELEASED = ("ringfleet", "ringfleet_actor", "ringfleet_client", "ringfleet_env", "ringfleet_sdk", "ringfleet_web")
 # Its macros are only named, so its JSON is not needed.
 MACROS = "ringfleet_macros"
-# The feature of tests/api that turns on each feature of our crates. `tokio` is always on.
+# The feature of tests/api that turns on each feature of our crates. `node` and `tokio` are always on.
 FEATURES = {name: name for name in ("actix", "demo", "grpc", "kafka", "otlp", "parquet", "s3", "top", "webhook")}
 FEATURES["arrow"] = "parquet"
 
@@ -66,6 +66,7 @@ class Item:
         conditions = "".join(one for one in attributes if "CfgTrace(" in one)
         features = re.findall(r'name: "feature", value: Some\("([\w-]+)"\)', conditions)
         self.features = frozenset(FEATURES[name] for name in features if name in FEATURES)
+        self.needs_node = "node" in features
         if self.features and re.search(r"\b(Not|Any)\(", conditions):
             raise SystemExit(f"{self.name} has a condition that is not a conjunction of features: {conditions}")
 
