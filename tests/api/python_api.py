@@ -17,7 +17,10 @@ HERE = Path(__file__).resolve().parent
 RELEASES = HERE / "python"
 PACKAGE = HERE.parents[1] / "ctl" / "python" / "python"
 # Special methods that Python's syntax or other libraries call.
-PROTOCOLS = ("aenter", "aexit", "aiter", "anext", "arrow_c_stream", "enter", "exit", "getitem", "iter", "len", "next")
+PROTOCOLS = (
+    *("aenter", "aexit", "aiter", "anext", "arrow_c_stream", "call", "class_getitem"),
+    *("enter", "exit", "getitem", "iter", "len", "next"),
+)
 
 Entry = dict[str, Any]
 
@@ -139,15 +142,17 @@ def freeze(current: dict[str, Entry], release: str) -> None:
     file = RELEASES / f"{release}.json"
     if file.exists():
         sys.exit(f"{file} exists; a release is frozen only once")
-    lines = [f"{json.dumps(path)}: {json.dumps(entry)}" for path, entry in sorted(current.items())]
+    earlier = [json.loads(one.read_text()) for one in RELEASES.glob("*.json")]
+    added = {path: entry for path, entry in current.items() if all(one.get(path) != entry for one in earlier)}
+    lines = [f"{json.dumps(path)}: {json.dumps(entry)}" for path, entry in sorted(added.items())]
     RELEASES.mkdir(exist_ok=True)
     file.write_text("{\n" + ",\n".join(lines) + "\n}\n")
-    print(f"{len(lines)} names")
+    print(f"{len(current)} names, {len(added)} of them new or extended")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--freeze", metavar="RELEASE", help="record the package as this release instead of checking it")
+    parser.add_argument("--freeze", metavar="RELEASE", help="record what this release has added instead of checking")
     parser.add_argument("--package", type=Path, default=PACKAGE, help="the folder that holds the package")
     arguments = parser.parse_args()
     current = dict(entries(load(arguments.package)))
