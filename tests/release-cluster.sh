@@ -3,6 +3,7 @@
 # The caller sets `port`, the first of the ports, and `coordinators`, their number. Sourcing this enters a new folder.
 : "${port:?}" "${coordinators:?}"
 data=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../kernels/actors/data")
+packages=$(realpath "$(dirname "${BASH_SOURCE[0]}")/fixtures/3a53b0fc")
 folder=$(mktemp -d)
 cd "$folder" || exit
 export RINGFLEET_CONFIG=$folder/config.yaml RINGFLEET_STORE=$folder/store RINGFLEET_STORE_KEYS=$folder/keys
@@ -23,6 +24,8 @@ retry() {
 # addr NAME: coordinators c1 to c3 and nodes n1 to n3 have a port each.
 addr() { if [[ $1 == c* ]]; then echo "127.0.0.1:$((port + ${1#c}))"; else echo "127.0.0.1:$((port + 3 + ${1#n}))"; fi; }
 ready() { retry curl -fsS --noproxy '*' "http://$(addr "$1")/readyz"; }
+# metric NAME METRIC: prints the value of a metric without labels.
+metric() { curl -fsS --noproxy '*' "http://$(addr "$1")/metrics" | sed -n "s/^$2 //p"; }
 # stop NAME SIGNAL
 stop() {
     kill "-$2" "${pids[$1]}"
@@ -66,6 +69,7 @@ END
 # manifest KIND NAME SPEC
 manifest() { printf -- '---\n{apiVersion: ringfleet.io/v1alpha1, kind: %s, metadata: {name: %s}, spec: {%s}}\n' "$@"; }
 
+# Declares what the release that runs can store, and sets `released_rules`.
 declare_all() {
     local journal='shards: 2, durability: journal, recovery: {interval_ms: 3000000}'
     {
@@ -84,15 +88,27 @@ declare_all() {
     ctl table put txmon.rules "$data/txmon-rules.csv"
     manifest Connector archive 'sink: {topic: nexmark.q4, to: {parquet: {rows_max: 1}}}' >connector.yaml
     echo key,amount >rows.csv
+    released_rules=$(metric c1 ringfleet_coordinator_rules_version)
+    if ((released_rules >= 4)); then
+        # This type has every kind of summary. Its source is in tests/tests/blackbox/released/summaries.rs.
+        ctl actor put "$packages/meter-1.rfpk"
+        manifest ActorSet meter "type: meter, $journal" | ctl apply -f -
+        echo key,at_ms,item,value >samples.csv
+    fi
 } >/dev/null
 
 # One round of work. Each adds 1 to 50 text keys and to the tenant's key 7, sells one lot, stirs the swarm, and raises an alert
-# under a new version of the model.
+# under a new version of the model. From rules 4, it also switches the uploaded type, and gives 20 meters a sample 10 s after the last.
 rounds=0
 work() {
     rounds=$((rounds + 1))
     # First, because a new version takes a checkpoint, and the rest is to stay in the journal.
     ctl table put txmon.model "$data/txmon-model-$((2 - rounds % 2)).json"
+    if ((released_rules >= 4)); then
+        ctl actor put "$packages/meter-$((1 + rounds % 2)).rfpk"
+        seq -f "%g,$((10000 * rounds)),7,1" 20 >>samples.csv
+        ctl load meter Sample samples.csv --producer feed --time at_ms --keep-open
+    fi
     seq -f 'user-%g,1' 50 >>rows.csv
     ctl load named Add rows.csv --producer march
     ctl --context ann tell orders 7 Add '{"amount": 1}'

@@ -1,17 +1,29 @@
-//! Clusters, contexts, certificates, node state, code hashes and layouts of the releases.
+//! Clusters, contexts, certificates, node state, frames, packages, code hashes and layouts of the releases.
 
 mod clusters;
+mod frames;
+mod packages;
+mod pinned;
+mod summaries;
 
 use std::path::Path;
 use std::process::Command;
 
+use anyhow::{Result, ensure};
 use ringfleet::config::ConfigFile;
 use ringfleet_env::OsDisk;
 use ringfleet_link::Identity;
 
 use crate::support::BINARY;
 
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/d847c48");
+
+fn unpack(archive: &str, folder: &Path) -> Result<()> {
+    let done = Command::new("tar").arg("-xzf").arg(Path::new(FIXTURES).join(archive)).arg("-C").arg(folder).output()?;
+    ensure!(done.status.success(), "{done:?}");
+    Ok(())
+}
 
 fn ringfleet(args: &[&str]) -> String {
     let done = Command::new(BINARY).args(args).current_dir(FIXTURE).output().unwrap();

@@ -15,9 +15,8 @@ use ringfleet_tests::cluster::{PATIENCE, TestCluster};
 use ringfleet_tests::faults::preload::Library;
 use serde_json::{Value, json};
 
+use super::{FIXTURES, unpack};
 use crate::support::{BINARY, run};
-
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
 
 /// The wall clock of the processes under test.
 #[derive(Debug)]
@@ -43,12 +42,6 @@ struct Reopened {
     /// The addresses that the cluster remembers. It may dial them, and must reach nobody else there.
     _old_ports: Vec<UdpSocket>,
     scratch: tempfile::TempDir,
-}
-
-fn unpack(archive: &str, folder: &Path) -> Result<()> {
-    let done = Command::new("tar").arg("-xzf").arg(Path::new(FIXTURES).join(archive)).arg("-C").arg(folder).output()?;
-    ensure!(done.status.success(), "{done:?}");
-    Ok(())
 }
 
 /// Waits for the port, because another run of these tests may hold it.
@@ -216,44 +209,110 @@ fn the_cluster_of_5e14d803_has_its_actors_topic_model_producer_and_tenant() {
     });
 }
 
-/// `tests/fixtures/record.sh` made this cluster, with three rounds of the work in `tests/release-cluster.sh`.
+/// The archive's `till.py` made this cluster. `expected.json` has the replies as Python printed them.
+#[test]
+fn the_cluster_of_3a53b0fc_has_its_python_type_summaries_producer_and_topic() {
+    run(async |env| {
+        let it = Reopened::start(&env, "3a53b0fc/cluster.tar.gz", 3, &[14316, 14318, 14320, 14322], None).await?;
+        let expected: Value = serde_json::from_slice(&fs::read(it.scratch.path().join("expected.json"))?)?;
+        let answers = expected["answers"].as_object().filter(|answers| answers.len() == 20).context("20 answers")?;
+        for (key, printed) in answers {
+            let fields = fields_of_repr(printed.as_str().context("a text")?)?;
+            it.answers(
+                &format!(r#"ask till {key} Read {{"at_ms":1767231600000}}"#),
+                vec![json!({ "fields": fields })],
+            )?;
+        }
+        it.stdout("checkpoint create")?;
+        let messages = expected["topic"].as_array().context("no topic")?.iter();
+        let messages = messages.map(|pair| json!({ "offset": pair[0], "fields": pair[1] }));
+        it.answers("subscribe large --from earliest --to-end", messages.collect())?;
+        let (end_ms, partitions) = (1_767_235_600_000_u64, json!([{ "end_position": 300 }]));
+        let warm =
+            json!({ "name": "warm", "history_end_ms": end_ms, "watermark_ms": end_ms, "partitions": partitions });
+        it.answers("producer list till", vec![json!([warm])])?;
+        let till = json!({ "version": 2, "sets": ["till"], "versions": [{ "bytes": 455 }, { "bytes": 18_114 }] });
+        it.answers("actor versions till", vec![json!([till])])?;
+        it.stdout("checkpoint verify --store store")?;
+        it.cluster.stop().await
+    });
+}
+
+/// The fields of `Seen(hour=1.0, side=<Side.SELL: 2>, is_armed=True, note='a')`, as the CLI prints them.
+fn fields_of_repr(printed: &str) -> Result<Value> {
+    let fields = printed.strip_prefix("Seen(").and_then(|rest| rest.strip_suffix(')')).context("a `Seen`")?;
+    let field = |field: &str| {
+        let (name, value) = field.split_once('=').context("a name and a value")?;
+        let value = match value {
+            // A Python enum that does not start at 0 is stored by position.
+            "<Side.BUY: 1>" => json!(0),
+            "<Side.SELL: 2>" => json!(1),
+            "True" => json!(true),
+            _ => serde_json::from_str(&value.replace('\'', "\""))?,
+        };
+        Ok((name.to_owned(), value))
+    };
+    Ok(Value::Object(fields.split(", ").map(field).collect::<Result<_>>()?))
+}
+
+/// `tests/fixtures/record.sh` made the release's cluster, with three rounds of the work in `tests/release-cluster.sh`.
+async fn answers_as_recorded_and_goes_on(it: &Reopened, release: &str) -> Result<()> {
+    for recorded in fs::read_to_string(Path::new(FIXTURES).join(release).join("features.txt"))?.split("$ ").skip(1) {
+        let (arguments, answer) = recorded.split_once('\n').context("a command and its answer")?;
+        it.answers(arguments, values(answer)?)?;
+    }
+    it.stdout("audit verify")?;
+    it.stdout("audit verify --refusals")?;
+
+    // The producer has the file's 150 rows already.
+    fs::write(it.path("rows.csv"), fs::read_to_string(it.path("rows.csv"))? + "user-1,100\n")?;
+    it.stdout("load named Add rows.csv --producer march")?;
+    it.answers("ask named user-1 Read", vec![json!({ "fields": { "total": 103, "adds": 4 } })])?;
+
+    // The replay has published the third sale. The subscriber had read the first, and the sink has files of two.
+    it.stdout("checkpoint create")?;
+    let sales = [(1, 15), (2, 20)].map(|(offset, price)| json!({ "offset": offset, "fields": { "price": price } }));
+    it.answers("subscribe nexmark.q4 --name report --to-end", sales.to_vec())?;
+    let files = || -> Result<Vec<(PathBuf, Vec<u8>)>> {
+        let mut paths: Vec<_> = fs::read_dir(it.path("store/sinks/archive"))?.flatten().map(|it| it.path()).collect();
+        paths.retain(|path| path.extension().is_some_and(|it| it == "parquet"));
+        paths.sort();
+        paths.into_iter().map(|path| Ok((path.clone(), fs::read(path)?))).collect()
+    };
+    let before = files()?;
+    let _sink =
+        tokio::process::Command::from(it.command("connector run -f connector.yaml")).kill_on_drop(true).spawn()?;
+    it.cluster.until("the sink's third file", async || Ok(files()?.len() > 2)).await?;
+    let (after, second) = (files()?, before[1].0.display().to_string());
+    ensure!(after[..2] == before && after[2].0 == Path::new(&second.replace("1.parquet", "2.parquet")));
+
+    // Each retained version of the model can be loaded.
+    it.stdout("table rollback txmon.model")?;
+    it.stdout("checkpoint verify --store store")?;
+    Ok(())
+}
+
 #[test]
 fn a_cluster_of_5e14d803_with_every_feature_answers_as_it_did_and_goes_on() {
     run(async |env| {
         let it = Reopened::start(&env, "5e14d803/features.tar.gz", 1, &[14401, 14404], None).await?;
-        for recorded in include_str!("../../../fixtures/5e14d803/features.txt").split("$ ").skip(1) {
-            let (arguments, answer) = recorded.split_once('\n').context("a command and its answer")?;
-            it.answers(arguments, values(answer)?)?;
-        }
-        it.stdout("audit verify")?;
-        it.stdout("audit verify --refusals")?;
+        answers_as_recorded_and_goes_on(&it, "5e14d803").await?;
+        it.cluster.stop().await
+    });
+}
 
-        // The producer has the file's 150 rows already.
-        fs::write(it.path("rows.csv"), fs::read_to_string(it.path("rows.csv"))? + "user-1,100\n")?;
-        it.stdout("load named Add rows.csv --producer march")?;
-        it.answers("ask named user-1 Read", vec![json!({ "fields": { "total": 103, "adds": 4 } })])?;
+#[test]
+fn a_cluster_of_3a53b0fc_with_every_feature_answers_as_it_did_and_goes_on() {
+    run(async |env| {
+        let it = Reopened::start(&env, "3a53b0fc/features.tar.gz", 1, &[14411, 14414], None).await?;
+        answers_as_recorded_and_goes_on(&it, "3a53b0fc").await?;
 
-        // The replay has published the third sale. The subscriber had read the first, and the sink has files of two.
-        it.stdout("checkpoint create")?;
-        let sales = [(1, 15), (2, 20)].map(|(offset, price)| json!({ "offset": offset, "fields": { "price": price } }));
-        it.answers("subscribe nexmark.q4 --name report --to-end", sales.to_vec())?;
-        let files = || -> Result<Vec<(PathBuf, Vec<u8>)>> {
-            let mut paths: Vec<_> =
-                fs::read_dir(it.path("store/sinks/archive"))?.flatten().map(|it| it.path()).collect();
-            paths.retain(|path| path.extension().is_some_and(|it| it == "parquet"));
-            paths.sort();
-            paths.into_iter().map(|path| Ok((path.clone(), fs::read(path)?))).collect()
-        };
-        let before = files()?;
-        let _sink =
-            tokio::process::Command::from(it.command("connector run -f connector.yaml")).kill_on_drop(true).spawn()?;
-        it.cluster.until("the sink's third file", async || Ok(files()?.len() > 2)).await?;
-        let (after, second) = (files()?, before[1].0.display().to_string());
-        ensure!(after[..2] == before && after[2].0 == Path::new(&second.replace("1.parquet", "2.parquet")));
-
-        // Each retained version of the model can be loaded.
-        it.stdout("table rollback txmon.model")?;
-        it.stdout("checkpoint verify --store store")?;
+        // The shards have the producer's three rounds and their watermarks, so only the fourth of each arrives.
+        fs::write(it.path("samples.csv"), fs::read_to_string(it.path("samples.csv"))? + "3,40000,7,1\n")?;
+        it.stdout("load meter Sample samples.csv --producer feed --time at_ms --keep-open")?;
+        it.stdout("actor rollback meter")?;
+        let seen = json!({ "version": 101, "watermark_ms": 40_000, "watermarks": 3, "alarms": 3, "hour": 4 });
+        it.answers("ask meter 3 Read", vec![json!({ "fields": seen })])?;
         it.cluster.stop().await
     });
 }
