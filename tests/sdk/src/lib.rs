@@ -7,6 +7,14 @@ use std::time::Duration;
 
 use ringfleet::prelude::*;
 
+/// The released paths that need no feature.
+#[allow(unused_imports, deprecated, reason = "generated imports")]
+mod released {
+    use ringfleet as ringfleet_sdk;
+
+    include!("../../api/src/release_3a53b0fc/sdk_1.rs");
+}
+
 #[message]
 struct Add {
     amount: u32,

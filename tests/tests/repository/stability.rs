@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::architecture::metadata;
+use crate::text::files;
 
 /// The crates that programs may depend on. `tests/api` holds their API as of the last release.
 const RELEASED: &[&str] =
@@ -36,6 +37,16 @@ fn every_published_library_but_the_released_ones_says_that_it_is_internal() {
     }
     assert_eq!(released, RELEASED.len());
     assert!(wrong.is_empty(), "\"{NOTICE}\" belongs in the first paragraph of all but {RELEASED:?}: {wrong:#?}");
+}
+
+#[test]
+fn the_frozen_api_has_the_paths_of_every_released_crate() {
+    let mut frozen = files(".rs");
+    frozen.retain(|source| source.path.starts_with("tests/api/src/release_"));
+    for name in RELEASED {
+        let import = format!("\nuse {}::{{", name.replace('-', "_"));
+        assert!(frozen.iter().any(|source| source.text.contains(&import)), "tests/api/rustdoc.py leaves {name} out");
+    }
 }
 
 #[test]
