@@ -1,13 +1,15 @@
 //! A log means the same in every release (C1): long random histories lead to the recorded snapshots and replies.
 //! They include what the leader proposes. Those that reach rules 4 have digests of their own.
 //!
-//! The seeds are fixed, because the digests were recorded for them. `docs/internals/formats.md` says when a digest may change.
+//! The seeds are fixed, because the digests were recorded for them. Rules 1 to 4 are released: `docs/internals/formats.md` says which
+//! changes may give other digests, and [`released`] holds the logs that none may give another meaning.
 
 mod history;
 mod kinds;
+mod released;
 
 use crate::query::Liveness;
-use crate::{ClusterState, Command, LeaseTable, Outcome};
+use crate::{ClusterState, Command, LeaseTable, Outcome, Rules};
 use history::History;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_abi::{SessionId, SetId};
@@ -25,6 +27,8 @@ const RECORDS: u64 = 1500;
 /// Histories of the fast tier.
 const FAST: usize = 3;
 const RECORDS_PER_SNAPSHOT: u64 = 25;
+/// The kinds of command that release 3a53b0fc can decode.
+const KINDS_OF_RULES_4: usize = 77;
 
 #[derive(Default)]
 struct Digest(u64);
@@ -47,6 +51,8 @@ struct Replica {
     replies: Digest,
     /// The kinds of command that were accepted, and the situations that arose.
     seen: BTreeSet<&'static str>,
+    /// The kinds of command that a leader would write into a log under rules 4.
+    kinds_of_rules_4: BTreeSet<&'static str>,
     /// A record that is lost on its way to the state.
     skipped: Option<u64>,
     index: u64,
@@ -64,6 +70,9 @@ impl Replica {
         self.replies.add((&outcome, self.state.view_change(view_index, 0)));
         if !matches!(outcome, Outcome::Refused(_)) {
             self.seen.insert(kinds::of_command(&command.body));
+        }
+        if command.body.exists_under(Rules::V4) {
+            self.kinds_of_rules_4.insert(kinds::of_command(&command.body));
         }
         if self.index.is_multiple_of(RECORDS_PER_SNAPSHOT) {
             let snapshot = self.state.to_snapshot().unwrap();
@@ -131,25 +140,33 @@ fn replay(seed: u64, records: u64, skipped: Option<u64>) -> Replica {
     history.replica
 }
 
-/// Replays the histories of these lines, and returns what they have covered.
-fn assert_as_recorded(recorded: &[&str]) -> BTreeSet<&'static str> {
-    let (mut lines, mut seen) = (Vec::new(), BTreeSet::new());
+/// Replays the histories of these lines.
+fn assert_as_recorded(recorded: &[&str]) -> Vec<Replica> {
+    let (mut lines, mut replicas) = (Vec::new(), Vec::new());
     for line in recorded {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
         let replica = replay(seed, RECORDS, None);
         lines.push(replica.line(seed));
-        seen.extend(replica.seen);
+        replicas.push(replica);
     }
-    assert!(lines == recorded, "C1: the digests differ from the recorded ones. They are now:\n{}", lines.join("\n"));
-    seen
+    assert!(
+        lines == recorded,
+        "C1: the digests differ from the recorded ones. Rules 1 to 4 are released, so a record that has another effect needs rules 5 \
+         (docs/internals/formats.md). They are now:\n{}",
+        lines.join("\n")
+    );
+    replicas
 }
 
 #[test]
 fn histories_of_every_command_lead_to_the_recorded_snapshots_and_replies() {
-    let mut seen = assert_as_recorded(&Vec::from_iter(RECORDED.lines().take(FAST)));
-    seen.extend(assert_as_recorded(&Vec::from_iter(RECORDED_RULES_4.lines().take(FAST))));
+    let mut replicas = assert_as_recorded(&Vec::from_iter(RECORDED.lines().take(FAST)));
+    replicas.extend(assert_as_recorded(&Vec::from_iter(RECORDED_RULES_4.lines().take(FAST))));
+    let seen = BTreeSet::from_iter(replicas.iter().flat_map(|replica| &replica.seen));
     let missing = Vec::from_iter(kinds::all().filter(|kind| !seen.contains(kind)));
     assert!(missing.is_empty(), "no history has {missing:?}");
+    let released = BTreeSet::from_iter(replicas.iter().flat_map(|replica| &replica.kinds_of_rules_4));
+    assert_eq!(released.len(), KINDS_OF_RULES_4, "C1: a new command needs rules 5, in `CommandBody::exists_under`");
 }
 
 #[test]
