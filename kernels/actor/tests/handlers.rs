@@ -4,7 +4,14 @@
 #![allow(missing_docs)]
 
 mod copies;
+mod enums;
+mod math;
+mod semantics;
+mod summaries;
 mod tables;
+mod ui;
+#[cfg(target_arch = "x86_64")]
+mod vectors;
 
 use ringfleet_abi::Draws;
 use ringfleet_actor::prelude::*;

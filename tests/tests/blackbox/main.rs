@@ -15,6 +15,7 @@ mod files;
 mod flow;
 mod full_oracles;
 mod gateway;
+mod harness;
 mod inspecting;
 mod keys;
 mod log;

@@ -14,7 +14,7 @@ mod math;
 mod optimised;
 mod packages;
 mod records;
-#[path = "../schedule/mod.rs"]
+#[path = "../samples/schedule/mod.rs"]
 mod schedule;
 mod scoring;
 mod singles;

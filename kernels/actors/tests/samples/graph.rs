@@ -1,10 +1,9 @@
 //! Graphs through the actors in one thread, compared with the serial computation.
 #![allow(missing_docs)]
 
-mod schedule;
-
 use std::io::Read;
 
+use crate::schedule::Schedule;
 use proptest::prelude::*;
 use ringfleet_abi::Flags;
 use ringfleet_actor::testing::TestRuntime;
@@ -18,7 +17,6 @@ use ringfleet_actors::graph::vertex::{Edges, RankAsked, Ranked, Vertex};
 use ringfleet_actors::graph::{
     BLOCK_EDGES, GROUP_VERTICES, IDLE, LABEL, OUT, OWN_EDGES, RANK, RANK_COMBINED, load, serial,
 };
-use schedule::Schedule;
 
 fn town() -> TestRuntime {
     TestRuntime::new(TypeRegistry::new(ringfleet_actors::types()).expect("no name twice"))

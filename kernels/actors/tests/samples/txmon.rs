@@ -1,8 +1,7 @@
 //! Ledgers through the actors in one thread, compared with the serial computation.
 
+use crate::schedule::Schedule;
 #[allow(dead_code)] // What actors were told is of use elsewhere.
-mod schedule;
-
 use proptest::prelude::*;
 use ringfleet_abi::Flags;
 use ringfleet_actor::testing::TestRuntime;
@@ -20,7 +19,6 @@ use ringfleet_actors::txmon::{
     STRUCTURING_WINDOW_MS, TRACE_WINDOW_MS, TRACED_CENTS_MIN, VELOCITY_CENTS, VELOCITY_COUNT, VELOCITY_WINDOW_MS,
     WEIGHT,
 };
-use schedule::Schedule;
 
 const SMALL: Model = Model { seed: 1, persons: 300, days: 14 };
 

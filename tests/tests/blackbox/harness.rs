@@ -1,7 +1,5 @@
-//! Short runs of the fault harness; longer ones by `cargo run -p ringfleet-tests --bin faults` (docs/internals/testing.md). A program of its own,
-//! and one test at a time, so that no other cluster runs beside these.
-
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
+//! Short runs of the fault harness; longer ones by `cargo run -p ringfleet-tests --bin faults` (docs/internals/testing.md).
+//! They run one at a time, because each takes the machine's network and cgroups.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -9,11 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use ringfleet_tests::faults::{self, Options, plan::Severity};
 
-#[path = "../blackbox/support.rs"]
-#[allow(dead_code, unused_imports, reason = "shared with the black-box tests")]
-mod support;
-
-use support::{BINARY, run};
+use crate::support::{BINARY, run};
 
 /// How long faults begin in one run.
 const SPAN: Duration = Duration::from_secs(12);

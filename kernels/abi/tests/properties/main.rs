@@ -1,0 +1,4 @@
+//! The clock and the ring, against their models.
+
+mod hlc;
+mod ring;
