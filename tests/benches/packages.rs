@@ -16,7 +16,7 @@ use ringfleet_client::Tell;
 use ringfleet_client::packages::NewType;
 use ringfleet_env::Env;
 use ringfleet_proto::control::Keys;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, with_apps};
 use ringfleet_tests::tills::{KEYS, Read, Total};
 use ringfleet_tests::uploads::put;
 use serde_json::{Value, json};
@@ -31,7 +31,12 @@ fn report(text: &str, object: &Value) {
 async fn start(env: &Env, nodes: u16) -> Result<TestCluster> {
     let binary = std::env::var("RINGFLEET_UNDER_TEST");
     let binary = binary.as_deref().unwrap_or(env!("CARGO_BIN_EXE_ringfleet-under-test"));
-    TestCluster::start(env, binary, |it| (it.coordinators, it.nodes, it.workers) = (nodes, nodes, 1)).await
+    TestCluster::start(
+        env,
+        binary,
+        with_apps(&["txmon"], |it| (it.coordinators, it.nodes, it.workers) = (nodes, nodes, 1)),
+    )
+    .await
 }
 
 /// One node with a set for each type. An uploaded type gets another name, because the node has it linked in.

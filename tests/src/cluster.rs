@@ -1,6 +1,7 @@
 //! A cluster of real processes under test: started in a temporary folder, gone with the value.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -8,7 +9,7 @@ use ringfleet::{
     app::Cluster,
     cmd::apply,
     config::{ConfigFile, ContextEntry},
-    local::{Kind, LocalCluster, LocalConfig, Process, Signal},
+    local::{Host, Kind, LocalCluster, LocalConfig, Process, Signal},
     metrics::{Conservation, Metrics, SETTLED_AFTER},
 };
 use ringfleet_client::{Client, ClientConfig, Session};
@@ -26,6 +27,18 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// The default lease of 3 s instead of [`STEADY_LEASE_MS`], for a test that waits for a lease to end.
 pub fn short_lease(config: &mut LocalConfig) {
     config.lease_ms = None;
+}
+
+/// Applies `change` to a cluster whose nodes have the types of these [sample applications](crate::APPS).
+/// A test's nodes have none of those by default, and all of them if the test sets `hosts`.
+pub fn with_apps(apps: &[&str], change: impl FnOnce(&mut LocalConfig)) -> impl FnOnce(&mut LocalConfig) {
+    const PROCESSES_MAX: usize = 32;
+    let ip = IpAddr::from(Ipv4Addr::LOCALHOST);
+    let wrap = vec!["env".to_owned(), format!("{}={}", crate::APPS_VARIABLE, apps.join(","))];
+    move |config| {
+        config.hosts = vec![Host { ip, proxy_ip: ip, wrap }; PROCESSES_MAX];
+        change(config);
+    }
 }
 
 /// A running cluster.
@@ -56,7 +69,7 @@ impl TestCluster {
         let mut config = LocalConfig::new(folder.path().join("cluster"), "test");
         config.executable = Some(PathBuf::from(executable));
         config.lease_ms = Some(STEADY_LEASE_MS);
-        change(&mut config);
+        with_apps(&[], change)(&mut config);
         let mut local = LocalCluster::create(env, &config).map_err(anyhow::Error::msg)?;
         before(&local)?;
         local.start_all().map_err(anyhow::Error::msg)?;

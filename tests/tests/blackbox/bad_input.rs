@@ -12,7 +12,7 @@ use ringfleet::local::Kind;
 use ringfleet_env::Env;
 use ringfleet_link::{ClusterCa, Role, Validity};
 use ringfleet_proto::control::Keys;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, with_apps};
 
 use crate::support::{BINARY, run};
 
@@ -166,7 +166,7 @@ fn a_message_from_stdin_may_take_longer_than_the_deadline() {
 #[test]
 fn a_cluster_without_a_quorum_answers_by_the_deadline_and_unknown_types_are_named() {
     run(async |env| -> Result<()> {
-        let mut cluster = TestCluster::start(&env, BINARY, |config| config.nodes = 1).await?;
+        let mut cluster = TestCluster::start(&env, BINARY, with_apps(&["flights"], |config| config.nodes = 1)).await?;
         let folder = tempfile::tempdir()?;
         let config = cluster.write_contexts(folder.path())?;
         let operator = |args: &[&str]| {

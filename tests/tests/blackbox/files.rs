@@ -5,7 +5,7 @@ use std::process::Stdio;
 use anyhow::{Context as _, Result, ensure};
 use ringfleet_actors::counter::{Count, Counter, Read};
 use ringfleet_proto::control::Keys;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, with_apps};
 use tokio::io::AsyncWriteExt as _;
 
 use super::operations::{command, ctl, smallest};
@@ -62,7 +62,12 @@ fn a_load_that_stops_says_where_to_continue_and_no_row_counts_twice() {
 #[test]
 fn an_export_in_each_format_loads_back_unchanged() {
     run(async |env| -> Result<()> {
-        let cluster = TestCluster::start(&env, BINARY, |config| (config.coordinators, config.nodes) = (1, 2)).await?;
+        let cluster = TestCluster::start(
+            &env,
+            BINARY,
+            with_apps(&["flights"], |config| (config.coordinators, config.nodes) = (1, 2)),
+        )
+        .await?;
         let succeeds = async |args: &str| {
             let (code, said) = ctl(&cluster, args).await?;
             ensure!(code == 0, "{args}: {said}");

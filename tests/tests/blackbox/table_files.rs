@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringfleet::tables::{ModelOptions, import_model};
 use ringfleet_actors::scorer::{self, AllScored, ScoreAll};
 use ringfleet_proto::control::Keys;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, with_apps};
 use ringfleet_tests::scorer::{Assess, Assessment, Scorer};
 use serde_json::{Value, json};
 
@@ -71,7 +71,7 @@ fn handlers_score_as_the_library_that_trained_the_model() {
 #[test]
 fn a_model_is_checked_matched_by_names_and_may_have_several_outputs() {
     run(async |env| -> Result<()> {
-        let cluster = TestCluster::start(&env, BINARY, smallest).await?;
+        let cluster = TestCluster::start(&env, BINARY, with_apps(&["txmon"], smallest)).await?;
         cluster.apply("scorer", Keys::Hashed, 1).await?;
         for name in ["rows.csv", "marker.json", "mixed.txt", "vectors.json"] {
             fixture(&cluster, &format!("frames/{name}"))?;

@@ -12,7 +12,7 @@ use ringfleet_client::topics::{Record, Start, TopicSpec};
 use ringfleet_link::Role;
 use ringfleet_proto::control::{ActorSet, AdminVerb, Durability};
 use ringfleet_tests::bank;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, with_apps};
 
 use crate::recovery::part;
 use crate::support::run;
@@ -65,9 +65,13 @@ async fn audit(cluster: &TestCluster, records: u64) -> Result<Vec<Record>> {
 #[ignore = "needs a GPU"]
 fn a_killed_device_process_neither_loses_nor_repeats_a_record() {
     run(async |env| {
-        let cluster = TestCluster::start(&env, binary(), |config| {
-            (config.coordinators, config.nodes, config.devices) = (1, 1, vec!["gpu:0".to_owned()]);
-        })
+        let cluster = TestCluster::start(
+            &env,
+            binary(),
+            with_apps(&["nexmark"], |config| {
+                (config.coordinators, config.nodes, config.devices) = (1, 1, vec!["gpu:0".to_owned()]);
+            }),
+        )
         .await?;
         let before_the_kill = async {
             declare(&cluster).await?;

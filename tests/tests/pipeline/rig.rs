@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringfleet::local::LocalConfig;
 use ringfleet_actors::counter::{Count, Counter, Read};
 use ringfleet_env::Env;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, with_apps};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -54,7 +54,7 @@ impl Rig {
             (config.coordinators, config.nodes, config.workers) = (1, 1, 1);
             change(config);
         };
-        let cluster = TestCluster::start(env, &binary, small).await?;
+        let cluster = TestCluster::start(env, &binary, with_apps(&["nexmark", "txmon"], small)).await?;
         let rig = Self { env: env.clone(), config: cluster.write_contexts(cluster.local.folder())?, cluster, binary };
         fs::write(rig.path("sets.yaml"), manifests)?;
         rig.ctl("--deadline 60s apply -f sets.yaml")?;

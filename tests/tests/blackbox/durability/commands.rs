@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use ringfleet::local::{Kind, LocalConfig};
 use ringfleet_proto::control::{ActorSet, Durability, Keys};
 use ringfleet_tests::bank::{self, Bank};
-use ringfleet_tests::cluster::TestCluster;
+use ringfleet_tests::cluster::{TestCluster, with_apps};
 
 use super::{HOUR_MS, add_to_counters, apply, counters, printed, small, start_nodes, stop_nodes};
 use crate::support::{BINARY, run};
@@ -66,11 +66,15 @@ fn a_checkpoint_and_its_journal_restore_into_a_fresh_cluster_after_the_loss_of_e
 #[test]
 fn a_snapshot_set_keeps_everything_in_an_orderly_stop_and_goes_back_to_its_checkpoint_in_a_crash() {
     run(async |env| {
-        let mut cluster = TestCluster::start(&env, BINARY, |config| {
-            small(config);
-            // The sums are exact only with a single rollback.
-            config.lease_ms = None;
-        })
+        let mut cluster = TestCluster::start(
+            &env,
+            BINARY,
+            with_apps(&["flights"], |config| {
+                small(config);
+                // The sums are exact only with a single rollback.
+                config.lease_ms = None;
+            }),
+        )
         .await?;
         apply(&cluster, &counters())?;
         ensure!(add_to_counters(&cluster).await? == 20);

@@ -9,7 +9,7 @@ use ringfleet_actors::nexmark::results::Results;
 use ringfleet_actors::nexmark::v2::{self, Row};
 use ringfleet_actors::nexmark::{self, serial};
 use ringfleet_seed::Rng;
-use ringfleet_tests::cluster::TestCluster;
+use ringfleet_tests::cluster::{TestCluster, with_apps};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 
@@ -72,8 +72,11 @@ fn published(cluster: &TestCluster) -> Result<Results> {
 #[test]
 fn shuffled_rows_give_the_serial_results_through_kills_and_late_ones_are_diverted() {
     run(async |env| {
-        let (mut cluster, folder, mut rng) =
-            (TestCluster::start(&env, BINARY, small).await?, tempfile::tempdir()?, Rng::seeded());
+        let (mut cluster, folder, mut rng) = (
+            TestCluster::start(&env, BINARY, with_apps(&["nexmark"], small)).await?,
+            tempfile::tempdir()?,
+            Rng::seeded(),
+        );
         let path = |name: &str| folder.path().join(name).display().to_string();
         std::fs::write(path("sets.yaml"), manifests())?;
         said(&cluster, &format!("apply -f {}", path("sets.yaml")))?;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use ringfleet::local::{Kind, LocalConfig};
-use ringfleet_tests::cluster::TestCluster;
+use ringfleet_tests::cluster::{TestCluster, with_apps};
 use serde_json::{Value, json};
 
 use super::traps::objects;
@@ -134,7 +134,7 @@ fn an_alert_is_explained_by_its_input_code_and_tables_also_after_every_process_w
 #[ignore = "full tier: durability"]
 fn full_durability_unstored_provenance_keeps_its_shard_from_leaving_and_delays_no_other_group() {
     run(async |env| {
-        let cluster = TestCluster::start(&env, BINARY, small).await?;
+        let cluster = TestCluster::start(&env, BINARY, with_apps(&["nexmark"], small)).await?;
         let spec = |group| format!("durability: snapshot, recovery: {{group: {group}, interval_ms: 3600000}}");
         let (kept, other) = (spec("kept") + ", provenance: 1h", spec("other"));
         declare(&cluster, &[("counter", &kept), ("nexmark.window", &other)], "")?;
@@ -161,7 +161,7 @@ fn full_durability_unstored_provenance_keeps_its_shard_from_leaving_and_delays_n
 #[ignore = "full tier: oracles"]
 fn full_oracles_the_prov_package_reads_an_explanation() {
     run(async |env| {
-        let cluster = TestCluster::start(&env, BINARY, crate::operations::smallest).await?;
+        let cluster = TestCluster::start(&env, BINARY, with_apps(&["txmon"], crate::operations::smallest)).await?;
         raise_an_alert(&cluster)?;
         let file = cluster.local.folder().join("alert.ttl");
         printed(&cluster, &format!("explain txmon.v2.account 7 --prov {}", file.display()), 0)?;

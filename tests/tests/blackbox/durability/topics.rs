@@ -13,7 +13,7 @@ use ringfleet_client::{Client, Event, KeyType, Session, WhenSlow};
 use ringfleet_link::Role;
 use ringfleet_proto::control::{ActorSet, Durability};
 use ringfleet_tests::bank;
-use ringfleet_tests::cluster::{PATIENCE, STEADY_LEASE_MS, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, STEADY_LEASE_MS, TestCluster, with_apps};
 use serde_json::{Value, json};
 
 use super::traps::{fail_writes, limitable, objects, until_status_says};
@@ -102,10 +102,14 @@ fn sharing(store: &Path) -> impl Fn(&mut LocalConfig) {
 #[test]
 fn deleting_a_set_commits_its_publishes_unless_that_is_forced() {
     run(async |env| {
-        let cluster = TestCluster::start(&env, BINARY, |config| {
-            small(config);
-            config.lease_ms = Some(STEADY_LEASE_MS);
-        })
+        let cluster = TestCluster::start(
+            &env,
+            BINARY,
+            with_apps(&["nexmark"], |config| {
+                small(config);
+                config.lease_ms = Some(STEADY_LEASE_MS);
+            }),
+        )
         .await?;
         declare(&cluster, HOUR_MS, "")?;
         sell(&cluster.session().await?, 3).await?;
@@ -123,10 +127,14 @@ fn deleting_a_set_commits_its_publishes_unless_that_is_forced() {
 #[test]
 fn a_topic_has_each_message_once_after_a_drained_node_has_left_and_another_was_killed() {
     run(async |env| {
-        let mut cluster = TestCluster::start(&env, BINARY, |config| {
-            small(config);
-            config.nodes = 3;
-        })
+        let mut cluster = TestCluster::start(
+            &env,
+            BINARY,
+            with_apps(&["nexmark"], |config| {
+                small(config);
+                config.nodes = 3;
+            }),
+        )
         .await?;
         ensure!(declare(&cluster, HOUR_MS, "")? == format!("topic {TOPIC} created\nsales created\n"));
         let session = cluster.session().await?;
@@ -173,7 +181,7 @@ fn a_topic_has_each_message_once_after_a_drained_node_has_left_and_another_was_k
 #[ignore = "full tier: durability"]
 fn full_durability_retention_frees_the_store_and_a_reader_behind_it_is_told() {
     run(async |env| {
-        let cluster = TestCluster::start(&env, BINARY, steady).await?;
+        let cluster = TestCluster::start(&env, BINARY, with_apps(&["nexmark"], steady)).await?;
         declare(&cluster, 100, "")?;
         let (client, session) = (&cluster.client, cluster.session().await?);
         let topic = async || client.topic(TOPIC, PATIENCE).await;
@@ -224,7 +232,7 @@ fn full_durability_a_topic_survives_a_restore_the_deletion_of_its_sets_and_a_pru
     run(async |env| {
         let folder = tempfile::tempdir()?;
         let store = format!("--store {}", folder.path().display());
-        let mut old = TestCluster::start(&env, BINARY, sharing(folder.path())).await?;
+        let mut old = TestCluster::start(&env, BINARY, with_apps(&["nexmark"], sharing(folder.path()))).await?;
         declare(&old, HOUR_MS, "")?;
         let session = old.session().await?;
         sell(&session, 3).await?;
@@ -238,7 +246,7 @@ fn full_durability_a_topic_survives_a_restore_the_deletion_of_its_sets_and_a_pru
             old.local.kill(&name).await?;
         }
 
-        let new = TestCluster::start(&env, BINARY, sharing(folder.path())).await?;
+        let new = TestCluster::start(&env, BINARY, with_apps(&["nexmark"], sharing(folder.path()))).await?;
         printed(&new, &format!("checkpoint restore {first} {store}"), 0)?;
         printed(&new, &format!("checkpoint prune {first} --yes"), 0)?;
         let all = audit(&new, &before, 5).await?;
@@ -275,7 +283,7 @@ fn full_durability_a_topic_survives_a_restore_the_deletion_of_its_sets_and_a_pru
 #[ignore = "full tier: durability"]
 fn full_durability_a_topic_moves_with_its_group_and_reports_what_a_lost_store_took() {
     run(async |env| {
-        let cluster = TestCluster::start(&env, BINARY, steady).await?;
+        let cluster = TestCluster::start(&env, BINARY, with_apps(&["nexmark"], steady)).await?;
         let [second, third] = ["second", "third"].map(|name| cluster.local.folder().join(name));
         declare(&cluster, HOUR_MS, "")?;
         let session = cluster.session().await?;
@@ -302,10 +310,14 @@ fn full_durability_a_topic_moves_with_its_group_and_reports_what_a_lost_store_to
 #[ignore = "full tier: durability"]
 fn full_durability_a_damaged_segment_is_named_and_can_be_skipped_and_only_operators_change_topics() {
     run(async |env| {
-        let cluster = TestCluster::start(&env, BINARY, |config| {
-            steady(config);
-            config.nodes = 1;
-        })
+        let cluster = TestCluster::start(
+            &env,
+            BINARY,
+            with_apps(&["nexmark"], |config| {
+                steady(config);
+                config.nodes = 1;
+            }),
+        )
         .await?;
         declare(&cluster, HOUR_MS, "")?;
         let session = cluster.session().await?;
@@ -345,10 +357,14 @@ fn full_durability_a_damaged_segment_is_named_and_can_be_skipped_and_only_operat
 #[ignore = "full tier: durability"]
 fn full_durability_a_store_without_writes_holds_publishers_back_and_loses_nothing() {
     run(async |env| {
-        let cluster = TestCluster::start(&env, BINARY, |config| {
-            limitable(config);
-            config.node_args = ["--queue-memory-mib", "16"].map(str::to_owned).into();
-        })
+        let cluster = TestCluster::start(
+            &env,
+            BINARY,
+            with_apps(&["nexmark"], |config| {
+                limitable(config);
+                config.node_args = ["--queue-memory-mib", "16"].map(str::to_owned).into();
+            }),
+        )
         .await?;
         // Without a journal, nothing else would make the client wait.
         let mut set = ActorSet::new("sales", "nexmark.category").with_policy(Default::default());

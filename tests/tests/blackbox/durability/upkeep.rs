@@ -9,7 +9,7 @@ use ringfleet::local::{Kind, LocalConfig};
 use ringfleet_client::{Client, ClientConfig};
 use ringfleet_link::{Identity, Role};
 use ringfleet_tests::bank;
-use ringfleet_tests::cluster::{PATIENCE, TestCluster};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, with_apps};
 use serde_json::{Value, json};
 
 use super::encryption::with_keys;
@@ -223,7 +223,7 @@ fn a_move_brings_tables_topics_and_provenance_and_no_key_or_store_is_given_up_to
 #[test]
 fn a_topic_expires_without_its_group_and_status_shows_who_has_missed_messages() {
     run(async |env| {
-        let cluster = TestCluster::start(&env, BINARY, single).await?;
+        let cluster = TestCluster::start(&env, BINARY, with_apps(&["nexmark"], single)).await?;
         publish_aside(&cluster, "")?;
         let (prefix, store) = (bank::group(&cluster.client).await?.prefix, cluster.local.folder().join("store"));
         printed(&cluster, "delete nexmark.category", 0)?;

@@ -18,7 +18,7 @@ use ringfleet::config::{ConfigFile, ContextEntry};
 use ringfleet_client::{Client, ClientConfig};
 use ringfleet_env::Env;
 use ringfleet_link::{Identity, Role};
-use ringfleet_tests::cluster::{PATIENCE, TestCluster, short_lease};
+use ringfleet_tests::cluster::{PATIENCE, TestCluster, short_lease, with_apps};
 use serde_json::{Value, json};
 
 use crate::access::says;
@@ -26,11 +26,15 @@ use crate::support::BINARY;
 
 /// A cluster with the tenants `shop` and `risk`.
 async fn shared(env: &Env, store: &Path, nodes: u16) -> Result<TestCluster> {
-    let cluster = TestCluster::start(env, BINARY, |config| {
-        short_lease(config);
-        (config.coordinators, config.nodes, config.workers) = (1, nodes, 2);
-        config.node_args = vec!["--store".to_owned(), store.display().to_string()];
-    })
+    let cluster = TestCluster::start(
+        env,
+        BINARY,
+        with_apps(&["nexmark"], |config| {
+            short_lease(config);
+            (config.coordinators, config.nodes, config.workers) = (1, nodes, 2);
+            config.node_args = vec!["--store".to_owned(), store.display().to_string()];
+        }),
+    )
     .await?;
     for tenant in ["shop", "risk"] {
         says(&cluster, &format!("tenant apply {tenant}"), 0, "is applied").await?;
