@@ -4,6 +4,8 @@ use ringfleet_sim::run::{quiet_panics, run_twice};
 use ringfleet_sim::scenario::{SCENARIOS, by_name};
 use ringfleet_sim::{Depth, Plan, Report, run};
 
+use crate::cores;
+
 fn plan(name: &str, seed: u64, seconds: u64) -> Plan {
     quiet_panics();
     let scenario = by_name(name).expect("the scenario exists");
@@ -24,7 +26,8 @@ fn a_journaled_group_recovers_every_acknowledged_message() {
 }
 
 #[test]
-fn an_uploaded_type_changes_through_moves_and_recoveries() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_an_uploaded_type_changes_through_moves_and_recoveries() {
     let report = run(&plan("journal-packages", 2, 8)).expect("no trace is written");
     assert_recovers(&report);
     assert!(["types put", "uploaded actors counted"].iter().all(|it| report.ops.contains_key(it)), "{:?}", report.ops);
@@ -90,7 +93,7 @@ fn full_seeds_records_of_producers_take_effect_once_through_takeovers_moves_and_
 #[test]
 #[ignore = "full tier: seeds"]
 fn full_seeds_durable_sets_keep_the_contract() {
-    for scenario in SCENARIOS.iter().filter(|scenario| scenario.is_durable()) {
+    cores::for_each(SCENARIOS.iter().filter(|scenario| scenario.is_durable()), |scenario| {
         let plan = |seed| plan(scenario.name, seed, scenario.seconds);
         let reports = [run_twice(&plan(1)), run(&plan(2)), run(&Plan { depth: Depth::T2, ..plan(3) })];
         for report in reports.map(|report| report.expect("no trace is written")) {
@@ -100,5 +103,5 @@ fn full_seeds_durable_sets_keep_the_contract() {
                 assert_recovers(&report);
             }
         }
-    }
+    });
 }

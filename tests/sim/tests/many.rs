@@ -1,12 +1,13 @@
 //! All scenarios, on all processors: in the full tier. For longer campaigns, see `docs/internals/testing.md`.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringfleet_sim::faults::FAULTS_MIN;
 use ringfleet_sim::run::{quiet_panics, run_twice};
 use ringfleet_sim::scenario::{SCENARIOS, Scenario};
 use ringfleet_sim::{Depth, Plan, Report, run};
+
+use crate::cores;
 
 /// A busy scenario runs one of so many seeds, and so takes about as much time as another.
 const BUSY_EVERY: u64 = 4;
@@ -35,25 +36,15 @@ fn plans(depth: Depth, from_seed: u64) -> impl Iterator<Item = Plan> {
 fn find_nothing(plans: impl Iterator<Item = Plan>, run: impl Fn(&Plan) -> std::io::Result<Report> + Sync) {
     quiet_panics();
     let plans: Vec<Plan> = plans.collect();
-    let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
-    let work = || {
-        while let Some(plan) = plans.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let report = run(plan).expect("no trace is written");
-            let faults: u64 = report.faults.values().sum();
-            let too_few =
-                (faults < FAULTS_MIN && !plan.scenario.faults.is_empty()).then(|| format!("only {faults} faults"));
-            if let Some(violation) = report.violation.clone().or(too_few) {
-                found
-                    .lock()
-                    .expect("nobody panics while holding it")
-                    .push(format!("{violation}\nagain: {}", report.command()));
-            }
-        }
-    };
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| {
-        for _ in 0..jobs {
-            scope.spawn(work);
+    let found = Mutex::new(Vec::new());
+    cores::for_each(plans.iter(), |plan| {
+        let report = run(plan).expect("no trace is written");
+        let faults: u64 = report.faults.values().sum();
+        let too_few =
+            (faults < FAULTS_MIN && !plan.scenario.faults.is_empty()).then(|| format!("only {faults} faults"));
+        if let Some(violation) = report.violation.clone().or(too_few) {
+            let finding = format!("{violation}\nagain: {}", report.command());
+            found.lock().expect("nobody panics while holding it").push(finding);
         }
     });
     let found = found.into_inner().expect("nobody panics while holding it");

@@ -1,10 +1,13 @@
 //! Live migration under faults that are aimed at each of its phases.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 
 use ringfleet_sim::migrations::{AIMS, COMMITTED};
 use ringfleet_sim::scenario::by_name;
 use ringfleet_sim::{Depth, Plan, run};
+
+use crate::cores;
 
 #[test]
 #[ignore = "full tier: seeds"]
@@ -18,30 +21,52 @@ fn full_seeds_short_runs_migrate_shards_and_keep_the_contract() {
     }
 }
 
+/// What the runs of a campaign have done and found so far.
+#[derive(Default)]
+struct Campaign {
+    counts: BTreeMap<&'static str, u64>,
+    violations: Vec<String>,
+}
+
+impl Campaign {
+    fn moves(&self) -> u64 {
+        self.counts.get(COMMITTED).copied().unwrap_or_default()
+    }
+
+    fn fault_cases(&self) -> usize {
+        AIMS.iter().filter(|aim| self.counts.contains_key(aim.name.as_str())).count()
+    }
+
+    fn is_complete(&self) -> bool {
+        self.moves() >= 100_000 && self.fault_cases() == AIMS.len()
+    }
+}
+
 /// Runs until both goals are met, and then reports every violation. `--nocapture` shows the progress.
 #[test]
 #[ignore = "full tier: migration"]
 fn full_migration_100_000_moves_with_faults_in_every_phase_keep_the_contract() {
-    let mut total: BTreeMap<&str, u64> = BTreeMap::from([(COMMITTED, 0)]);
-    let mut violations = Vec::new();
+    let campaign = Mutex::new(Campaign::default());
+    let lock = || campaign.lock().expect("nobody panics while holding it");
     let scenarios = ["migrations", "migration-faults", "migration-chaos"].into_iter().cycle();
-    for (seed, name) in (1..=1_000).zip(scenarios) {
+    cores::for_each((1..=1_000).zip(scenarios).take_while(|_| !lock().is_complete()), |(seed, name)| {
         let scenario = by_name(name).expect("the scenario exists");
         let depth = if seed % 10 == 0 { Depth::T2 } else { Depth::T1 };
         let plan =
             Plan { seed, scenario, depth, seconds: scenario.seconds, mutant: None, trace: None, every_step: false };
         let report = run(&plan).expect("no trace is written");
-        report.ops.iter().chain(&report.faults).for_each(|(name, count)| *total.entry(name).or_default() += count);
-        let cases = AIMS.iter().filter(|aim| total.contains_key(aim.name.as_str())).count();
-        println!("seed {seed} {name}: {} moves and {cases} fault cases so far", total[COMMITTED]);
+        let mut campaign = lock();
+        for (name, count) in report.ops.iter().chain(&report.faults) {
+            *campaign.counts.entry(name).or_default() += count;
+        }
+        println!("seed {seed} {name}: {} moves and {} fault cases so far", campaign.moves(), campaign.fault_cases());
         if let Some(violation) = &report.violation {
             println!("  FOUND: {violation}");
-            violations.push(format!("{violation}\n  again: {}", report.command()));
+            campaign.violations.push(format!("{violation}\n  again: {}", report.command()));
         }
-        if total[COMMITTED] >= 100_000 && cases == AIMS.len() {
-            println!("{total:#?}");
-            return assert!(violations.is_empty(), "{}", violations.join("\n"));
-        }
-    }
-    panic!("too few moves, or a phase was not hit: {total:#?}\n{}", violations.join("\n"));
+    });
+    let campaign = lock();
+    println!("{:#?}", campaign.counts);
+    assert!(campaign.violations.is_empty(), "{}", campaign.violations.join("\n"));
+    assert!(campaign.is_complete(), "too few moves, or a phase was not hit");
 }

@@ -4,6 +4,8 @@ use clap::ValueEnum;
 use ringfleet_sim::model::{Op, Plan, Report, run};
 use ringfleet_sim::run::quiet_panics;
 
+use crate::cores;
+
 fn report(plan: &Plan) -> Report {
     quiet_panics();
     run(plan).expect("a temporary folder")
@@ -29,9 +31,7 @@ fn a_restore_brings_back_sets_beyond_a_lowered_quota() {
 
 #[test]
 fn readers_see_what_the_model_says() {
-    for seed in [3, 6, 8] {
-        passes(seed, 6);
-    }
+    passes(3, 6);
 }
 
 #[test]
@@ -57,7 +57,5 @@ fn full_seeds_a_restarted_node_loads_a_table_from_the_store_that_its_groups_move
 #[test]
 #[ignore = "full tier: seeds"]
 fn full_seeds_readers_see_what_the_model_says() {
-    for seed in 1..=12 {
-        passes(seed, Plan::STEPS);
-    }
+    cores::for_each(1..=12, |seed| drop(passes(seed, Plan::STEPS)));
 }

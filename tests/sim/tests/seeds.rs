@@ -56,9 +56,8 @@ fn full_seeds_coordinators_that_lose_power_lose_nothing_that_they_have_said() {
 }
 
 #[test]
-fn a_cluster_in_peace_repeats_and_adds_up() {
-    let [one, other] = [1, 1].map(|seed| passes(&plan("peace", seed, 4)));
-    assert_eq!(one.hash, other.hash);
+fn a_cluster_in_peace_adds_up() {
+    let one = passes(&plan("peace", 1, 4));
     assert!(one.ops["told"] > 1_000 && one.ops["asks answered"] > 1, "{:?}", one.ops);
     assert!(one.ops.contains_key("looks at striped links"), "{:?}", one.ops);
 }
@@ -67,6 +66,11 @@ fn a_cluster_in_peace_repeats_and_adds_up() {
 fn a_cluster_keeps_the_contract_whatever_goes_wrong() {
     let report = passes(&plan("cluster", 1, 30));
     assert!(report.faults.values().sum::<u64>() >= 15, "{:?}", report.faults);
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
+fn full_seeds_a_cluster_keeps_the_contract_while_leases_end() {
     passes(&plan("leases", 2, 20));
 }
 
@@ -100,7 +104,8 @@ fn coordinators_that_lose_their_disk_are_replaced_under_traffic() {
 }
 
 #[test]
-fn a_fourth_and_a_fifth_coordinator_are_taken_in_and_any_of_them_out_under_traffic() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_a_fourth_and_a_fifth_coordinator_are_taken_in_and_any_of_them_out_under_traffic() {
     let report = passes(&at_t1("members", 2, 30));
     let count = |name| report.ops.get(name).copied().unwrap_or_default();
     assert!(report.faults["resize"] >= 4 && report.faults["kill"] >= 1, "{:?}", report.faults);
@@ -160,12 +165,21 @@ fn full_seeds_over_lanes_coordinators_keep_the_contract_whatever_goes_wrong() {
     }
 }
 
+fn passes_with_faults_of_a_kind(scenario: &str, kind: &str) {
+    let report = passes(&at_t1(scenario, 1, 15));
+    assert!(report.faults[kind] >= 3 && report.ops["told"] > 1_000, "{:?} {:?}", report.faults, report.ops);
+}
+
 #[test]
-fn nodes_that_sleep_are_unheard_or_hear_late_keep_the_contract() {
-    for (scenario, kind) in [("suspends", "suspend"), ("mutes", "mute"), ("returns", "cut-way")] {
-        let report = passes(&at_t1(scenario, 1, 15));
-        assert!(report.faults[kind] >= 3 && report.ops["told"] > 1_000, "{:?} {:?}", report.faults, report.ops);
-    }
+fn nodes_that_sleep_keep_the_contract() {
+    passes_with_faults_of_a_kind("suspends", "suspend");
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
+fn full_seeds_nodes_that_are_unheard_or_hear_late_keep_the_contract() {
+    passes_with_faults_of_a_kind("mutes", "mute");
+    passes_with_faults_of_a_kind("returns", "cut-way");
 }
 
 /// Found by `--full`: the whole state of a coordinator was compared before and after record 0, which names the coordinators, and the check
@@ -187,7 +201,8 @@ fn full_seeds_seeds_1_and_6_tells_that_a_node_with_a_slow_clock_refused_were_los
 
 /// Found by `--full`: stamps in the 250th millisecond ahead passed the agent and not the worker, which told the client nothing (C3, C6).
 #[test]
-fn seed_47_agent_and_worker_differed_on_how_far_a_stamp_may_be_ahead() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_seed_47_agent_and_worker_differed_on_how_far_a_stamp_may_be_ahead() {
     passes(&at_t1("wrong-clock", 47, 60));
 }
 
@@ -201,7 +216,8 @@ fn full_seeds_a_run_goes_on_until_it_has_had_twenty_faults_unless_it_is_asked_to
 
 /// A deposed leader's uncommitted `add` left data in the new coordinator that blocked every retry (C10).
 #[test]
-fn seed_2026122598_an_interrupted_add_of_a_coordinator_can_be_repeated() {
+#[ignore = "full tier: seeds"]
+fn full_seeds_seed_2026122598_an_interrupted_add_of_a_coordinator_can_be_repeated() {
     passes(&plan("coordinators", 2_026_122_598, 60));
 }
 

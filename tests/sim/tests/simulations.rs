@@ -1,5 +1,6 @@
 //! Runs of the simulator.
 
+mod cores;
 mod durability;
 mod fence;
 mod lanes;
