@@ -63,7 +63,8 @@ unpack() {
 }
 
 build() {
-    (cd "$workspace" && cargo build -p ringfleet)
+    # The default members, whose third-party crates the workspace has compiled already.
+    (cd "$workspace" && cargo build)
     cp "$CARGO_TARGET_DIR/debug/ringfleet" "$installed"
 }
 

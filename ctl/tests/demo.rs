@@ -34,6 +34,7 @@ fn demonstrate(arguments: &str, expected: &str, checks: &[&str]) {
     let explained = stderr.contains("devices: n1 on cpu:2")
         && (stderr.contains("no GPU is used: ") || stderr.contains("is not used: "));
     assert!(explained || stderr.contains("devices: n1 on gpu:"), "{stderr}");
+    assert_eq!(stderr.contains("for real speed, use `cargo run --release"), cfg!(debug_assertions), "{stderr}");
     let (tables, sum) = stdout.split_once("MESSAGE ACCOUNTING, all nodes\n").expect("the sum is last");
     assert_eq!(tables, expected, "{stdout}");
     check_accounting(sum, &stderr, !arguments.contains("--volatile"));

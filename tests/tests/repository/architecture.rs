@@ -171,7 +171,8 @@ fn edge(package: &Package, own_rank: usize, to: &Dependency, packages: &[Package
         }
     }
     for (names, users) in ONLY {
-        let is_user = users.contains(&name.as_str()) || name == "ringfleet-tests";
+        let is_user =
+            users.contains(&name.as_str()) || ["ringfleet-tests", "ringfleet-test-features"].contains(&name.as_str());
         if names.contains(&to.name.as_str()) && !is_user {
             found.push(format!("{name} imports {}: only {} may", to.name, users.join(", ")));
         }

@@ -169,6 +169,11 @@ fn configure(app: &App, args: &DemoArgs, nodes_max: u16) -> CtlResult<(TempDir, 
     config.nodes = args.nodes;
     config.workers = args.workers;
     config.devices = announce_devices(&args.devices, nodes_max, args.workers)?;
+    if cfg!(debug_assertions) {
+        out::say(
+            "this is a debug build, which is several times slower; for real speed, use `cargo run --release -- demo`",
+        );
+    }
     config.proxied = args.chaos;
     config.log = app.global.log.clone().unwrap_or(config.log);
     Ok((folder, config))
