@@ -4,6 +4,7 @@
 mod architecture;
 mod clients;
 mod documents;
+mod full_tier;
 mod gpu_switches;
 mod metrics;
 mod mutants;

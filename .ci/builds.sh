@@ -1,0 +1,64 @@
+# shellcheck shell=bash disable=SC2034,SC2154 # tools.sh sets `target`, and parts.sh uses the arrays.
+# The builds that the parts of the full tier share. Cargo compiles again for each other selection of packages, features, profile or
+# compiler wrapper, so a part calls Cargo only through the functions of this file.
+#
+#   workspace   the fast tier's build. `connectors` adds features to it, which recompiles only the crates of ctl/ that have them
+#   simulator   the optimised simulator, with its mutants compiled in and off
+#   release     the command and the wheel as deploy/release/build.sh makes them, in the dev profile
+
+connectors=(--features "ringfleet-tests/pipeline,ringfleet-api-tests/actix")
+
+# with_clippy COMMAND...: compiles our crates with clippy's driver, as `cargo clippy` does, so that one build serves the lints and the tests.
+with_clippy() {
+    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings "$@"
+}
+
+# workspace SUBCOMMAND CARGO_ARGS...
+workspace() {
+    with_clippy cargo "$1" --workspace "${@:2}"
+}
+
+# simulator SUBCOMMAND CARGO_ARGS...
+simulator() {
+    cargo "$1" --config profile.dev.opt-level=2 -p ringfleet-sim --features mutants "${@:2}"
+}
+
+# Builds the workspace's programs, among them `ringfleet` and `ringfleet-under-test` in $target/debug.
+programs() {
+    workspace build --bins --test blackbox "$@"
+}
+
+# release_files FOLDER: builds the archive and the wheel. Another call of maturin in the dev profile reuses the wheel's build.
+release_files() {
+    kafka_build_tools
+    wheel_tools
+    rm -rf "$1"
+    deploy/release/build.sh --profile dev "$1"
+}
+
+# ignored PART THREADS BUILD CARGO_ARGS...: runs the ignored tests that have full_PART in their path. Fails if there are none.
+# THREADS is 1 for tests between real processes, which take all cores or depend on the scheduler.
+ignored() {
+    local run=("$3" test --tests "${@:4}" -- --ignored "full_$1") listed
+    listed="$("${run[@]}" --list)"
+    if [[ "$listed" != *": test"* ]]; then
+        echo "no test is named full_$1" >&2
+        return 1
+    fi
+    "${run[@]}" --test-threads "$2"
+}
+
+# old_releases COMMIT...: provides $target/releases/COMMIT, the `ringfleet` command of each. A release is built once, and only its binary is kept.
+old_releases() {
+    local commit build="$target/releases/build"
+    for commit in "$@"; do
+        [[ ! -x "$target/releases/$commit" ]] || continue
+        rm -rf "$build/source"
+        mkdir -p "$build/source"
+        # The releases share their third-party crates. With the present time on each file, Cargo compiles all of ours again.
+        git archive "$commit" | tar -xm -C "$build/source"
+        CARGO_INCREMENTAL=0 cargo build --locked --manifest-path "$build/source/Cargo.toml" --target-dir "$build/target"
+        mv "$build/target/debug/ringfleet" "$target/releases/$commit"
+    done
+    rm -rf "$build"
+}

@@ -1,0 +1,34 @@
+# shellcheck shell=bash disable=SC2154 # tools.sh sets `target`.
+# The linters and the fast tier.
+
+scripts() {
+    find deploy -name '*.sh' -exec shellcheck --external-sources {} +
+    shellcheck --external-sources .ci/run .ci/*.sh tests/*.sh tests/fixtures/record.sh
+    shellcheck .cargo/run.sh tests/device/run.sh ctl/python/tests/run.sh tests/rpc/run.sh tests/device/emulated.sh node/gpu/tests/emulator/build.sh
+}
+
+python_lint() {
+    python_tools
+    ruff check --no-cache deploy ctl/python tests/tutorial.py tests/api tests/peers tests/oracles docs/plots kernels/actor/tests/floats \
+        ctl/tables/fixtures kernels/actors/data tests/rpc tests/device tests/kafka
+    mypy --strict --cache-dir "$target/mypy" deploy/monitoring deploy/release/publish.py tests/tutorial.py docs/plots tests/device
+    mypy --strict --cache-dir "$target/mypy" tests/api
+    mypy --strict --cache-dir "$target/mypy" tests/peers kernels/actors/data
+    mypy --config-file ctl/python/pyproject.toml --cache-dir "$target/mypy" ctl/python/python
+}
+
+# Types, lints and formatting of the console, and that its checked-in bundle is what the source gives.
+console_lint() {
+    has npm || packages nodejs npm
+    npm --prefix ctl/console ci --ignore-scripts --no-audit --no-fund
+    npm --prefix ctl/console run check
+}
+
+fast_tier() {
+    step "rustfmt" cargo fmt --all --check
+    step "shellcheck" scripts
+    step "ruff, mypy" python_lint
+    step "tsc, eslint, bundle" console_lint
+    step "clippy, build" with_clippy cargo build --workspace --lib --bins --examples --tests --bench '*'
+    step "tests" with_clippy cargo test --workspace --no-fail-fast
+}

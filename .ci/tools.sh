@@ -1,0 +1,124 @@
+# shellcheck shell=bash
+# Installs what the checks need, beside Cargo's output. Each function does nothing where its tool is there already.
+
+target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
+
+has() {
+    command -v "$1" >/dev/null
+}
+
+# has_or_installs PROGRAM...: whether they are all there, or Debian packages can be installed.
+has_or_installs() {
+    type -P "$@" >/dev/null || { has apt-get && { ((EUID == 0)) || sudo -n true 2>/dev/null; }; }
+}
+
+can_build_kafka() {
+    has make && pkg-config --exists openssl zlib 2>/dev/null
+}
+
+packages() {
+    echo "installing $*"
+    local sudo=()
+    if ((EUID != 0)); then
+        sudo=(sudo -n)
+    fi
+    "${sudo[@]}" apt-get update -q
+    "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@"
+}
+
+# Installs what is missing; on a machine that has everything it does nothing.
+tools() {
+    if ! command -v cargo >/dev/null && [[ -f "$HOME/.cargo/env" ]]; then
+        # shellcheck disable=SC1091
+        source "$HOME/.cargo/env"
+    fi
+    if ! command -v cc >/dev/null || ! command -v c++ >/dev/null; then
+        packages gcc g++ libc6-dev
+    fi
+    if ! command -v cargo >/dev/null; then
+        command -v curl >/dev/null || packages curl ca-certificates
+        curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal
+        # shellcheck disable=SC1091
+        source "$HOME/.cargo/env"
+    fi
+    command -v shellcheck >/dev/null || packages shellcheck
+    python3 -m pip --version >/dev/null 2>&1 || packages python3 python3-pip
+    cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
+    cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+    rustc --version
+    cargo --version
+}
+
+# NVIDIA's run-time compiler, so that all device code is compiled here for every architecture; no GPU and no driver are needed for that.
+# Fetched once (90 MB) and kept beside what cargo builds.
+nvrtc() {
+    local version=13.0.88 folder
+    folder="$target/nvrtc-$version"
+    if [[ ! -f "$folder/complete" ]]; then
+        rm -rf "$folder"
+        mkdir -p "$folder"
+        python3 -m pip install --quiet --disable-pip-version-check --root-user-action=ignore --no-deps --target "$folder" \
+            "nvidia-cuda-nvrtc==$version"
+        rm -f "$folder"/nvidia/cu13/lib/*.alt.*
+        touch "$folder/complete"
+    fi
+    export LD_LIBRARY_PATH="$folder/nvidia/cu13/lib${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
+    export RINGFLEET_REQUIRE_NVRTC=1
+    ls -l "$folder"/nvidia/cu13/lib/libnvrtc.so.13
+}
+
+# Puts NVIDIA's disassembler on the PATH, for the budget of the kernel's plain path.
+disassembler() {
+    local version=13.2.86 folder
+    folder="$target/nvdisasm-$version"
+    [[ -x "$folder/nvidia/cu13/bin/nvdisasm" ]] ||
+        python3 -m pip install --quiet --disable-pip-version-check --root-user-action=ignore --no-deps --upgrade --target "$folder" \
+            "nvidia-cuda-nvdisasm==$version"
+    export PATH="$folder/nvidia/cu13/bin:$PATH"
+}
+
+# Puts a virtual environment with the linters and the packages of deploy/ on the PATH.
+python_tools() {
+    local folder="$target/python"
+    python3 -c 'import ensurepip' 2>/dev/null || packages python3-venv
+    [[ -x "$folder/bin/pip" ]] || python3 -m venv "$folder"
+    "$folder/bin/pip" install --quiet --disable-pip-version-check --no-compile ruff==0.17.8 mypy==2.5.0 numpy==2.1.3 matplotlib==3.11.2 \
+        -r deploy/requirements.txt
+    export PATH="$folder/bin:$PATH"
+}
+
+# conda_program PROGRAM PACKAGE: puts a program on the PATH, from conda-forge if it is not there yet.
+conda_program() {
+    local folder="$target/conda-$2"
+    command -v "$1" >/dev/null && return
+    if [[ ! -x "$folder/bin/$1" ]]; then
+        if ! command -v micromamba >/dev/null; then
+            echo "this part needs $1 on the PATH, or micromamba to install $2 from conda-forge" >&2
+            return 1
+        fi
+        micromamba create --yes --quiet --prefix "$folder" --channel conda-forge "$2"
+    fi
+    export PATH="$PATH:$folder/bin"
+}
+
+# Apache Kafka from Maven Central, and Confluent's Python client on the PATH.
+kafka() {
+    export RINGFLEET_TEST_KAFKA_JARS="$target/kafka-jars"
+    { has java && has mvn; } || packages openjdk-17-jre-headless maven
+    rm -rf "$RINGFLEET_TEST_KAFKA_JARS"
+    mvn --quiet --batch-mode --file tests/kafka/pom.xml dependency:copy-dependencies -DoutputDirectory="$RINGFLEET_TEST_KAFKA_JARS"
+    python3 -m venv "$target/kafka-python"
+    "$target/kafka-python/bin/pip" install --quiet --disable-pip-version-check --no-compile -r tests/kafka/requirements.txt
+    export PATH="$target/kafka-python/bin:$PATH"
+}
+
+# Everything that Kafka's C library needs to build.
+kafka_build_tools() {
+    can_build_kafka || packages make pkg-config libssl-dev zlib1g-dev
+}
+
+# Adds the tools that build a wheel to those of python_tools.
+wheel_tools() {
+    python_tools
+    pip install --quiet --disable-pip-version-check 'maturin>=1.9,<2' wheel
+}
