@@ -1,4 +1,5 @@
-# Runs the full tier every night, one job per part. The parts that need Kubernetes or a GPU are reported as not run.
+# Runs the full tier every night, one job per part, also the parts that have passed: seeds and outside packages change.
+# The parts that need Kubernetes or a GPU are reported as not run.
 name: Full tier
 
 on:
@@ -46,7 +47,14 @@ jobs:
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
       - run: rustup update stable
+      # The binaries of the old releases.
+      - if: matrix.part == 'upgrade'
+        uses: actions/cache@v4
+        with:
+          path: target/releases
+          key: releases-${{ hashFiles('.ci/parts.sh') }}
+          restore-keys: releases-
       - if: matrix.part != 'faults'
-        run: .ci/run --full "$PART"
+        run: .ci/run --again "$PART"
       - if: matrix.part == 'faults'
-        run: sudo --preserve-env env "PATH=$PATH" .ci/run --full "$PART"
+        run: sudo --preserve-env env "PATH=$PATH" .ci/run --again "$PART"
