@@ -29,10 +29,11 @@ use bytes::Bytes;
 use ringfleet_abi::{DeviceIndex, LostReason, Status, WorkerCounters};
 use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::{CodeChanges, process::ENDS_WITHIN};
-use ringfleet_proto::{
-    Action, DeviceAccount, Lane, Ledger, LinkId, NodeProto, Now, PeerIdentity, Turns,
-    control::{Load, NodeView, Released, limits::HANDOVER_MS, migration::MigrationReport},
-};
+use ringfleet_node_core::{Action, DeviceAccount, Ledger, NodeProto, Turns};
+use ringfleet_proto::control::limits::HANDOVER_MS;
+use ringfleet_proto::control::migration::MigrationReport;
+use ringfleet_proto::control::{Load, NodeView, Released};
+use ringfleet_proto::{Lane, LinkId, Now, PeerIdentity};
 use ringfleet_runs::Queue;
 use tokio::sync::{Notify, mpsc, oneshot};
 

@@ -38,7 +38,7 @@ use ringfleet_gpu::process::{
     Failure, GroupDevice, GroupPlace, Kind, Launch, LaunchError, Member, ProcessDevice, Wanted, Witness, start_group,
 };
 use ringfleet_gpu::{CpuDevice, CpuDeviceConfig, Device};
-use ringfleet_proto::DeviceConfig as ProtoDevice;
+use ringfleet_node_core::DeviceConfig as ProtoDevice;
 use ringfleet_proto::control::{DeviceKind, DeviceReport, TypeReport};
 
 use crate::agent::device_index;

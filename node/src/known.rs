@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use ringfleet_env::Env;
-use ringfleet_proto::DeviceConfig as ProtoDevice;
+use ringfleet_node_core::DeviceConfig as ProtoDevice;
 use ringfleet_proto::control::DeviceReport;
 use serde::{Deserialize, Serialize};
 

@@ -21,7 +21,7 @@
 //! | [`pump`] | between the loop and a device | C3, C9 |
 //! | [`shared`], [`faults`], [`metrics`], [`http`] | what others see of it | C7 |
 //!
-//! Deliberately absent: decisions. They are in `ringfleet-proto`.
+//! Deliberately absent: decisions. They are in `ringfleet-node-core`.
 
 pub mod agent;
 mod conditions;

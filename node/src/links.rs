@@ -6,7 +6,7 @@
 //!   Action::Connect --> dial, handshake/                 \--< writer per lane <---- [frames, bounded]   /
 //! ```
 //!
-//! * The loop takes a data frame only when the protocol has room for it ([`ringfleet_proto::NodeProto::can_read_data`]); the reader
+//! * The loop takes a data frame only when the protocol has room for it ([`ringfleet_node_core::NodeProto::can_read_data`]); the reader
 //!   has at most [`DATA_FRAMES_AHEAD`] frames in hand and then stops reading, so the transport stops the sender (C9).
 //! * A peer that does not read what it is sent is closed once `WRITE_BYTES_MAX` wait for it (C9).
 //! * There are at most [`NODE_LINKS_MAX`] links that nodes have made and [`LinksConfig::clients_max`] of clients; one more is refused with

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ringfleet_env::Env;
-use ringfleet_proto::limits::QUEUE_BYTES_DEFAULT;
+use ringfleet_node_core::limits::QUEUE_BYTES_DEFAULT;
 
 /// A quarter of the memory. The rest is for actors, fixed queues and the allocator's slack.
 pub(crate) fn default_queue_bytes(env: &Env) -> u64 {

@@ -6,14 +6,12 @@ use std::{future::Future, net::SocketAddr, pin::pin, time::Duration};
 use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{BoxFuture, Env};
 use ringfleet_link::{Alpn, Endpoint, Identity, LinkConfig, Role, RoleSet, Striping, code};
-use ringfleet_proto::{
-    DeviceConfig as ProtoDevice, NodeConfig as ProtoConfig, NodeProto, Now, OutboundConfig,
-    control::{
-        ClockSample, DeviceReport, Failure, Joined, NodeAnswer, NodeProfile, NodeRequest, RefusalCode, TypeReport,
-        durability::StoreReport,
-    },
-    limits,
+use ringfleet_node_core::{DeviceConfig as ProtoDevice, NodeConfig as ProtoConfig, NodeProto};
+use ringfleet_proto::control::durability::StoreReport;
+use ringfleet_proto::control::{
+    ClockSample, DeviceReport, Failure, Joined, NodeAnswer, NodeProfile, NodeRequest, RefusalCode, TypeReport,
 };
+use ringfleet_proto::{Now, OutboundConfig, limits};
 use ringfleet_store::Store;
 use tokio::sync::{Notify, mpsc, oneshot};
 

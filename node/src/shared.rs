@@ -13,7 +13,7 @@ use ringfleet_abi::{LostReason, WorkerCounters};
 use ringfleet_env::{Env, Instant};
 use ringfleet_gpu::CodeChanges;
 use ringfleet_link::{Endpoint, LinkHealth, LinkMonitor, StripeCounters};
-use ringfleet_proto::{DeviceAccount, Ledger};
+use ringfleet_node_core::{DeviceAccount, Ledger};
 
 use crate::config::MetricsDetail;
 use crate::devices::DeviceHealth;
@@ -105,7 +105,7 @@ pub struct Snapshot {
     #[doc(hidden)]
     pub groups: BTreeMap<String, crate::storage::GroupMetrics>,
     #[doc(hidden)]
-    pub topics: ringfleet_proto::node::TopicStats,
+    pub topics: ringfleet_node_core::node::TopicStats,
     #[doc(hidden)]
     pub key_texts: crate::metrics::KeyTexts,
     /// Named producers.

@@ -6,12 +6,10 @@ use ringfleet_abi::{SetId, WorkerCounters};
 use ringfleet_env::Instant;
 use ringfleet_gpu::hot_keys::HotKey;
 use ringfleet_gpu::profile::{Activity, Profile};
-use ringfleet_proto::{
-    NodeProto,
-    control::NodeView,
-    node::RunStats,
-    telemetry::{Histogram, SetTraffic},
-};
+use ringfleet_node_core::NodeProto;
+use ringfleet_node_core::node::RunStats;
+use ringfleet_node_core::telemetry::{Histogram, SetTraffic};
+use ringfleet_proto::control::NodeView;
 
 use crate::packages::Catalog;
 use crate::{agent::device_index, pump::Pump};

@@ -217,7 +217,7 @@ pub(crate) mod tests {
     use super::*;
 
     /// Two texts with one hash.
-    pub(crate) const TWINS: [&str; 2] = ["8yn0iYCKYHlIj4-BwPqk", "GReLUrM4wMqfg9yzV3KQ"];
+    const TWINS: [&str; 2] = ["8yn0iYCKYHlIj4-BwPqk", "GReLUrM4wMqfg9yzV3KQ"];
 
     pub(crate) fn list(all: &[&str]) -> Vec<u8> {
         let mut list = Vec::new();

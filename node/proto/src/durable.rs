@@ -1,22 +1,30 @@
 //! What a node writes to the store and reads back (C5). The store's crate defines the formats.
 
-mod replay;
-
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringfleet_abi::mutants::{Mutant, is_on};
-use ringfleet_abi::{DeviceIndex, Envelope, KeySpace, SetId, ShardId};
+use ringfleet_abi::{Envelope, ShardId};
 use ringfleet_runs::Queue;
 
-pub(crate) use self::replay::Replay;
 use crate::control::TypeReport;
-use crate::control::durability::{GroupEvent, RecoveryPlan, StreamRef};
-use crate::control::topics::{Folder, SegmentId};
-use crate::dictionary::Dictionary;
-use crate::node::ShardImage;
-use crate::producer::{Entry, Table};
+use crate::producer::Entry;
 use crate::wire::transfer::FilterState;
+
+/// A captured shard. The protocol does not look into the bytes.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ShardImage {
+    /// The image as the device wrote it.
+    pub bytes: Arc<Vec<u8>>,
+    /// Actors in it.
+    pub actors: u32,
+    /// Timers in it.
+    pub timers: u32,
+}
+
+impl std::fmt::Debug for ShardImage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ShardImage({} bytes, {} actors, {} timers)", self.bytes.len(), self.actors, self.timers)
+    }
+}
 
 /// A shard at a cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,142 +90,4 @@ pub struct JournalRecord {
     pub key_texts: Vec<u8>,
     /// How these messages, and the requests that followed them, have changed the shard's producers.
     pub producers: Vec<Entry>,
-}
-
-/// What the protocol wants done with the store or told to the coordinator. A group is named by its prefix.
-#[derive(Debug)]
-#[allow(missing_docs, reason = "each variant describes its fields")]
-pub enum Job {
-    /// Write the `records` as the next segment of the `stream`, and call [`crate::NodeProto::handle_appended`].
-    Append { stream: StreamRef, records: Vec<JournalRecord> },
-    /// Store this part, and report it.
-    Upload(Box<PartUpload>),
-    /// Seal the `plan`'s streams, read what the store has of the `shards`, and call [`crate::NodeProto::handle_loaded`].
-    Load { prefix: String, recovery: u64, plan: RecoveryPlan, shards: Vec<ShardId> },
-    /// Store and report this segment after the earlier ones, and call [`crate::NodeProto::handle_published`].
-    Publish { prefix: String, sealed: Box<Sealed> },
-    /// Tell the coordinator.
-    Report { prefix: String, event: GroupEvent },
-}
-
-/// A segment of a durable topic.
-#[derive(Debug)]
-pub struct Sealed {
-    /// The recovery that began its timeline; 0 before the first.
-    pub recovery: u64,
-    /// Its topic.
-    pub folder: Folder,
-    /// Its name.
-    pub id: SegmentId,
-    /// The sets that may have messages in it, each with the [list](crate::dictionary) of its publishers' texts.
-    pub publishers: BTreeMap<SetId, Vec<u8>>,
-    /// Whole messages.
-    pub messages: Queue,
-}
-
-/// A recorded part of a checkpoint.
-#[derive(Debug)]
-pub struct PartUpload {
-    /// The group's folder in the store.
-    pub prefix: String,
-    /// The checkpoint.
-    pub checkpoint: u64,
-    /// The checkpoint that a delta may build on.
-    pub committed: u64,
-    /// Unix time of the cut.
-    pub time_ms: u64,
-    /// The first segment of this node's journal that the part does not cover.
-    pub segment: u64,
-    /// The part, without its types. Its channels are in `packed` until [`PartUpload::unpack`].
-    pub part: Part,
-    /// Each channel with its messages, whose runs are shared with the channel: expanding them would lengthen the pause.
-    pub packed: Vec<(ChannelCut, Queue)>,
-    /// Where the part's images and further messages are, if it has none.
-    pub shadow: Option<ShadowCut>,
-}
-
-impl PartUpload {
-    /// Gives the part its channels.
-    pub fn unpack(&mut self) {
-        let unpack = |(cut, queue): (ChannelCut, Queue)| ChannelCut { envelopes: queue.iter().collect(), ..cut };
-        self.part.channels.extend(self.packed.drain(..).map(unpack));
-    }
-}
-
-/// A cut whose shards are in a [shadow](ringfleet_abi::shadow). See [`crate::NodeProto::read_shadow`].
-#[derive(Debug)]
-pub struct ShadowCut {
-    /// Names the shadow.
-    pub ticket: u64,
-    /// The device of each shard.
-    pub homes: BTreeMap<ShardId, DeviceIndex>,
-    /// The keys and the number of shards of each set.
-    pub sets: BTreeMap<SetId, (KeySpace, u16)>,
-}
-
-impl ShadowCut {
-    /// The messages of one device's shadow as channels; `None` if they are malformed. They belong behind the node's own channels, because
-    /// a direct route opens only when the way through the agent is empty (C3).
-    #[must_use]
-    pub fn channels_of(&self, messages: &[u8]) -> Option<Vec<ChannelCut>> {
-        let mut by_shard = BTreeMap::<ShardId, Vec<Envelope>>::new();
-        for slot in messages.chunks(size_of::<Envelope>()).filter(|_| !is_on(Mutant::ShadowOmitsMessages)) {
-            let slot: Envelope = bytemuck::try_pod_read_unaligned(slot).ok()?;
-            let (keys, shards) = self.sets.get(&SetId(slot.to_set))?;
-            let shard = ShardId::new(SetId(slot.to_set), keys.shard_of(*shards, slot.to_key)?);
-            by_shard.entry(shard).or_default().push(slot);
-        }
-        // They never had sequence numbers, and no duplicate filter reaches this one.
-        let channel = |(shard, envelopes)| ChannelCut { shard, generation: 0, first_seq: u64::MAX, envelopes };
-        Some(by_shard.into_iter().map(channel).collect())
-    }
-}
-
-/// What the store has of one shard. Only `shard` has today's set id; the rest has the checkpoint's.
-#[derive(Debug, Default)]
-pub struct StoredShard {
-    /// The shard.
-    pub shard: ShardId,
-    /// Its actors and timers, in this build's state layout.
-    pub image: Option<ShardImage>,
-    /// Unix time by which that image had been captured.
-    pub captured_ms: Option<u64>,
-    /// Its duplicate filters at the cut.
-    pub filters: Vec<FilterState>,
-    /// The channels to it, each with the incarnation of its sender.
-    pub channels: Vec<(u64, ChannelCut)>,
-    /// Its journal, in the order of each stream.
-    pub records: Vec<JournalRecord>,
-    /// The texts of its keys; see [`StoredShard::index_key_texts`].
-    pub dictionary: Dictionary,
-    /// Its producers at the cut.
-    pub producers: Vec<Entry>,
-}
-
-impl StoredShard {
-    /// Its producers after the journal.
-    pub(crate) fn replay_producers(&mut self) -> Table {
-        // One epoch has one writer, whose order the stable sort keeps.
-        self.records.sort_by_key(|record| record.epoch);
-        self.producers.iter().chain(self.records.iter().flat_map(|record| &record.producers)).collect()
-    }
-
-    /// Makes the dictionary from the `list` of the checkpoint and those of the journal. It takes too long for the agent's loop.
-    pub fn index_key_texts(&mut self, mut list: Vec<u8>) {
-        // As in the replay: one epoch has one writer, whose order the stable sort keeps.
-        self.records.sort_by_key(|record| record.epoch);
-        self.records.iter_mut().for_each(|record| list.extend(std::mem::take(&mut record.key_texts)));
-        self.dictionary = Dictionary::from_list(list, usize::MAX);
-    }
-}
-
-/// A group on one node, for metrics.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GroupStats {
-    /// How long the last cut paused its shards.
-    pub pause_ns: u64,
-    /// Its journal that is not durable yet.
-    pub pending_bytes: u64,
-    /// What it has published to durable topics that is not stored yet.
-    pub unstored_bytes: u64,
 }

@@ -3,7 +3,7 @@
 use ringfleet_abi::limits::ENVELOPE_BYTES;
 use ringfleet_runs::BASE_BYTES;
 
-use crate::control::limits::{CLUSTER_SHARDS_MAX, MEMBERS_MAX};
+use crate::control::limits::CLUSTER_SHARDS_MAX;
 use crate::wire::{DELIVER_HEADER_BYTES, RUN_HEADER_BYTES};
 
 /// Envelopes of one `Deliver` frame, not counting the rest of its last message. The rest goes into the next frame.
@@ -27,67 +27,15 @@ pub const OUTBOUND_TOTAL_MAX: usize = 1 << 20;
 pub const PEER_WINDOW: usize = 32 << 10;
 /// Most envelopes that the shell takes from devices at a time; the sender keeps room for as many beyond every bound.
 pub const EGRESS_RESERVE: usize = 8 << 10;
-/// How long egress may stand still under an exhausted memory budget before the node sheds.
-pub const OVERLOADED_AFTER_MS: u64 = ringfleet_abi::limits::OVERLOAD_AFTER_MS;
 /// How long a channel to a shard without an owner may hold clients up before it is given up as `undeliverable`.
 pub const UNDELIVERABLE_AFTER_MS: u64 = 30_000;
 /// Envelopes that a node keeps for a channel that it has given up, until its shard has an owner. Further ones are reported lost.
 /// Fewer where all channels together would keep over half of [`OUTBOUND_PEER_MAX`].
 pub const GIVEN_UP_CHANNEL_MAX: usize = 16;
 
-/// A node's queue memory until it is told another: 1 GiB.
-pub const QUEUE_BYTES_DEFAULT: u64 = 1 << 30;
-/// Messages that one set may have queued on a node before its clients wait; less if that is over an eighth of the budget.
-pub const SET_BACKLOG_MAX: u64 = 1 << 20;
-/// How long after it was last shed a set counts as a runaway: it is shed without delay, and holds up no other set's clients.
-pub const RUNAWAY_MS: u64 = 10_000;
-
-/// A node's memory for the texts of keys until it is told another. At the bound new texts are refused.
-#[doc(hidden)]
-pub const KEY_TEXT_BYTES_DEFAULT: u64 = 1 << 30;
 /// A node keeps the text of a key for at least this long after a client named it, and after its actor has gone.
 #[doc(hidden)]
 pub const KEY_TEXT_LEASE_MS: u64 = 30_000;
-
-/// How long a hold ([`ringfleet_abi::RouteTarget::Hold`]) goes on while nothing is handled of what it waits for. Then it ends.
-pub const HOLD_STILL_MS: u64 = 25;
-/// The first pause after a hold that ended so, or was too long; each further one in a row is twice as long.
-pub const HOLD_PAUSE_MS_FIRST: u64 = 50;
-/// The longest pause between two holds.
-pub const HOLD_PAUSE_MS_MAX: u64 = 5_000;
-
-/// About the bytes of a migrating shard that a device captures or restores at a time. Such a piece stays in the CPU's cache.
-pub(crate) const TRANSFER_PIECE_BYTES: u32 = 1 << 20;
-/// Bytes of a migrating shard in one frame.
-pub(crate) const TRANSFER_CHUNK_BYTES: usize = 208 << 10;
-/// Unacknowledged bytes of all shards that a node is sending, plus at most one chunk each.
-pub(crate) const TRANSFER_WINDOW_BYTES: usize = 2 << 20;
-/// How long the source of a migration waits without progress before it asks for an abort.
-pub(crate) const MIGRATION_STALL_MS: u64 = 10_000;
-/// How long a loaded shard waits for the rest of its batch before it commits without them.
-pub(crate) const COMMIT_DELAY_MS: u64 = 100;
-/// The same for the reports that an end is prepared or done. No shard is paused for these.
-pub(crate) const REPORT_DELAY_MS: u64 = 20;
-/// How long a batch that makes no progress keeps the next one waiting.
-pub(crate) const TURN_IDLE_MS: u64 = 50;
-/// How long a running shard waits for its turn to leave. Then it pauses whatever else is under way.
-pub(crate) const TURN_WAIT_MS_MAX: u64 = 2_000;
-/// The rest that a node takes after a migration, for each message that it has taken in meanwhile.
-pub(crate) const REST_NS_PER_MESSAGE: u64 = 8_000;
-/// The longest rest, in multiples of the time that the migration took. So migrations get at least a fifth of a busy node's time.
-pub(crate) const REST_FACTOR_MAX: u64 = 4;
-/// The longest rest after any migrations.
-pub(crate) const REST_MS_MAX: u64 = 1_000;
-/// How long a device's ingress waits for the assignments of a new set. Then its routes are committed without them.
-pub(crate) const NEW_SET_PATIENCE_MS: u64 = 5;
-/// How much longer it waits for the flush of those routes.
-pub(crate) const NEW_SET_FLUSH_MS: u64 = ringfleet_abi::limits::HOLD_MS_MAX - NEW_SET_PATIENCE_MS;
-/// How long a move, a checkpoint or a deletion waits for messages in a worker's ingress. Then the node takes that ingress back.
-pub(crate) const INGRESS_PATIENCE_MS: u64 = 250;
-/// How long they wait for a flush of a device's rings. Then the device returns what is in them.
-pub(crate) const RINGS_PATIENCE_MS: u64 = 1_000;
-/// Interval between attempts to restore a shard that this node owns and its device refused.
-pub(crate) const MIGRATION_RETRY_MS: u64 = 100;
 
 /// The first pause after `Busy`; each further one in a row is twice as long.
 pub const BACKOFF_MS_FIRST: u64 = 5;
@@ -100,50 +48,12 @@ pub(crate) const TRUNK_RUN_MAX: usize = 128;
 pub(crate) const TRUNK_REST_MS_FIRST: u64 = 100;
 /// The longest such rest.
 pub(crate) const TRUNK_REST_MS_MAX: u64 = 3_200;
-/// A worker is taken off a trunk when it has kept the acknowledgement of [`TRUNK_LAG_ROWS`] finished messages back for this long.
-pub(crate) const TRUNK_LAG_MS: u64 = 20;
-/// See [`TRUNK_LAG_MS`].
-pub(crate) const TRUNK_LAG_ROWS: u64 = 8 << 10;
-/// Or when it keeps any back for this long, however steadily it works.
-pub(crate) const TRUNK_LAG_MS_MAX: u64 = 250;
-/// A link waits for a crowded worker until other workers have been idle for about this long, a third of the time or more.
-pub(crate) const TRUNK_STARVED_MS: u64 = 30;
-/// A trunk ends when nothing has come in it for this long.
-pub(crate) const TRUNK_IDLE_MS: u64 = 10_000;
 
 /// Envelopes accepted for one worker and not yet in its ingress ring. Beyond it: `Busy`.
 pub const PENDING_WORKER_MAX: usize = 8 << 10;
-/// A fast worker may have as many as it has finished in this time, so that its senders seldom meet `Busy` and its backoff.
-pub(crate) const PENDING_PERIOD_NS: u64 = 32_000_000;
-/// And at most so many times [`PENDING_WORKER_MAX`].
-pub(crate) const PENDING_STRETCH_MAX: usize = 16;
-/// Sources that one agent remembers. Beyond it a new one gets `Busy`, a new client already beyond half of it.
-pub const SOURCES_MAX: usize = 64 << 10;
-/// Filters, i.e. pairs of source and shard, that one agent remembers. Beyond it a new one gets `Busy`, one of a client already beyond half
-/// of it.
-pub const FILTERS_MAX: usize = 1 << 20;
-/// Expired sessions remembered one by one; older ones are covered by a floor.
-pub const TOMBSTONES_MAX: usize = 64 << 10;
 /// How long a client session may be idle before its filters are forgotten.
 pub const SESSION_IDLE_MS: u64 = 600_000;
-/// Frames of one link that wait for a younger view or for the own lease. One more is a protocol error: the shell asks
-/// [`crate::NodeProto::can_read_data`] before each.
-pub const HELD_FRAMES_MAX: usize = 16;
-/// Data frames that the shell takes from one link in one turn. The rest waits for the next turn.
-pub const LINK_FRAMES_PER_TURN: usize = 8;
-/// How long a frame waits for the view that its sender has seen before the link is closed.
-pub const VIEW_WAIT_MS_MAX: u64 = 5_000;
 
-/// The first pause between two attempts to connect to a peer; each further one in a row is twice as long.
-pub const CONNECT_MS_FIRST: u64 = 10;
-/// The longest pause between two attempts to connect.
-pub const CONNECT_MS_MAX: u64 = 500;
-/// An acknowledgement that only says "accepted" waits so long for one that says more.
-pub const ACCEPTED_DELAY_NS: u64 = 5_000_000;
-/// It does not wait once so many messages have been accepted, because their sender's window needs it.
-pub(crate) const ACCEPTED_UNTOLD_MAX: u64 = 1024;
-/// Frame buffers kept for reuse.
-pub const SPARE_FRAMES_MAX: usize = 64;
 /// Generations of a source. A sender that would pass it stops for good; nobody gets there by honest losses.
 pub const GENERATION_MAX: u32 = u32::MAX - 1;
 
@@ -152,14 +62,10 @@ const _: () = assert!(
     "a frame in which every envelope is a run of its own fits"
 );
 const _: () = assert!(OUTBOUND_CHANNEL_MAX <= OUTBOUND_PEER_MAX && OUTBOUND_PEER_MAX <= OUTBOUND_TOTAL_MAX);
-const _: () = assert!(REST_MS_MAX < TURN_WAIT_MS_MAX && TURN_WAIT_MS_MAX < MIGRATION_STALL_MS, "a wait is no stall");
 const _: () = assert!(EGRESS_RESERVE * 2 <= OUTBOUND_CHANNEL_MAX);
 const _: () = assert!(
     CLUSTER_SHARDS_MAX * 2 <= OUTBOUND_PEER_MAX,
     "channels that were given up keep an envelope each without filling half of any bound"
 );
-const _: () = assert!(MEMBERS_MAX * 2 <= SOURCES_MAX / 2, "nodes, and their last incarnations, always find room");
 const _: () = assert!(PENDING_WORKER_MAX >= PACKED_FRAME_ENVELOPES_MAX && PEER_WINDOW >= PACKED_FRAME_ENVELOPES_MAX);
-const _: () = assert!(BACKOFF_MS_FIRST < HOLD_STILL_MS, "a hold outlasts a worker that is busy for once");
-const _: () = assert!(HOLD_STILL_MS < ringfleet_abi::limits::HOLD_MS_MAX && HOLD_PAUSE_MS_FIRST <= HOLD_PAUSE_MS_MAX);
-const _: () = assert!(BACKOFF_MS_FIRST <= BACKOFF_MS_MAX && CONNECT_MS_FIRST <= CONNECT_MS_MAX);
+const _: () = assert!(BACKOFF_MS_FIRST <= BACKOFF_MS_MAX);

@@ -4,7 +4,7 @@ use std::fmt;
 
 use ringfleet_abi::{Incarnation, NodeId, SessionId};
 
-/// A link as the shell calls it: one data connection. Never reused within one [`crate::NodeProto`].
+/// A link as the shell calls it: one data connection. One incarnation of a node never reuses an id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 

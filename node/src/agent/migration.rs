@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 use ringfleet_abi::limits::TIMER_DELAY_MS_MAX;
 use ringfleet_abi::{Control, DeviceIndex, Epoch, ShardId, Status};
 use ringfleet_gpu::image::Image;
-use ringfleet_proto::NodeProto;
-use ringfleet_proto::node::{RestoreTimers, ShardImage};
+use ringfleet_node_core::NodeProto;
+use ringfleet_node_core::node::RestoreTimers;
+use ringfleet_proto::durable::ShardImage;
 
 use super::Agent;
 use crate::membership::Request;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ringfleet_abi::{Hlc, Status};
 use ringfleet_gpu::image::Contents;
-use ringfleet_proto::NodeProto;
-use ringfleet_proto::node::ShardRows;
+use ringfleet_node_core::NodeProto;
+use ringfleet_node_core::node::ShardRows;
 use ringfleet_proto::wire::streams::StateRow;
 
 use super::Agent;

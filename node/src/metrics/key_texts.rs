@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ringfleet_node_core::node::KeyTextStats;
 use ringfleet_proto::control::NodeView;
-use ringfleet_proto::node::KeyTextStats;
 
 use super::{Page, Result, gauge};
 

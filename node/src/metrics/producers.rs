@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ringfleet_node_core::node::ProducerStats;
 use ringfleet_proto::control::NodeView;
-use ringfleet_proto::node::ProducerStats;
 
 use super::{Page, Result, gauge};
 

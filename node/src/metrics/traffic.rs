@@ -1,8 +1,8 @@
 //! Rates, queues and latency histograms, per set and per device.
 
 use prometheus::proto::{self, Bucket, LabelPair, Metric, MetricFamily, MetricType};
-use ringfleet_proto::node::RunStats;
-use ringfleet_proto::telemetry::{BUCKET_BOUNDS_US, Histogram};
+use ringfleet_node_core::node::RunStats;
+use ringfleet_node_core::telemetry::{BUCKET_BOUNDS_US, Histogram};
 
 use super::{Page, Result, gauge};
 use crate::shared::Snapshot;

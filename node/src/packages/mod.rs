@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use ringfleet_abi::{Control, DeviceIndex, SetId, ShardId, Status};
 use ringfleet_env::{Env, TaskHandle};
-use ringfleet_proto::NodeProto;
+use ringfleet_node_core::NodeProto;
 use ringfleet_proto::control::packages::{HeldPackage, PackageBytes, PackageReport, PackageViews, Progress};
 use ringfleet_proto::control::{Failure, NodeView};
 use tokio::sync::{Notify, mpsc, oneshot, watch};

@@ -10,9 +10,10 @@ use ringfleet_abi::span::{SPAN_DEAD, SPAN_GPU, SPAN_KEPT, SPAN_WATCHED, SpanHead
 use ringfleet_abi::{DeviceIndex, Hlc, SetId, Status, WorkerIndex};
 use ringfleet_env::{Instant, TaskHandle};
 use ringfleet_gpu::spans::Probes;
+use ringfleet_node_core::NodeProto;
+use ringfleet_proto::Now;
 use ringfleet_proto::control::identity::Lineage;
 use ringfleet_proto::control::{NodeView, Supplement};
-use ringfleet_proto::{NodeProto, Now};
 use tokio::sync::{Notify, watch};
 
 use super::SpanCalls;

@@ -8,11 +8,12 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use ringfleet_abi::{SetId, ShardId};
 use ringfleet_actor::loaded::ActorType;
 use ringfleet_gpu::image::Image;
+use ringfleet_node_core::jobs::StoredShard;
 use ringfleet_proto::control::durability::{
     CheckpointManifest, CheckpointRef, GroupEvent, RecoveryPlan, Sources, StreamRef,
 };
-use ringfleet_proto::durable::{ShardCut, StoredShard};
-use ringfleet_proto::node::ShardImage;
+use ringfleet_proto::durable::ShardCut;
+use ringfleet_proto::durable::ShardImage;
 use ringfleet_store::{PartReader, Store, StoreError};
 
 use super::Outcome;

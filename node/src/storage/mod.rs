@@ -23,10 +23,11 @@ use std::time::Duration;
 use ringfleet_abi::{DeviceIndex, Status};
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_gpu::image::Images;
-use ringfleet_proto::NodeProto;
+use ringfleet_node_core::NodeProto;
+use ringfleet_node_core::jobs::{Job, StoredShard};
 use ringfleet_proto::control::NodeView;
 use ringfleet_proto::control::durability::{GroupEvent, GroupView, StreamRef};
-use ringfleet_proto::durable::{Job, JournalRecord, StoredShard};
+use ringfleet_proto::durable::JournalRecord;
 use ringfleet_store::{Store, StoreError};
 use tokio::sync::{Notify, mpsc, watch};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use ringfleet_node_core::jobs::Sealed;
 use ringfleet_proto::control::durability::{CheckpointManifest, GroupEvent};
 use ringfleet_proto::control::topics::{Entry, Folder, Publisher, Segment};
 use ringfleet_proto::dictionary::texts;
-use ringfleet_proto::durable::Sealed;
 use ringfleet_store::{Store, StoreError, TopicSegment};
 use tokio::sync::watch;
 

@@ -8,9 +8,10 @@ use ringfleet_abi::{DeviceIndex, ShadowStep, ShardId, Status};
 use ringfleet_env::{BoxFuture, Instant};
 use ringfleet_gpu::image::shadow::Deferred;
 use ringfleet_gpu::image::{Image, Images};
-use ringfleet_proto::NodeProto;
-use ringfleet_proto::durable::{Part, ShadowCut, ShardCut};
-use ringfleet_proto::node::ShardImage;
+use ringfleet_node_core::NodeProto;
+use ringfleet_node_core::jobs::ShadowCut;
+use ringfleet_proto::durable::ShardImage;
+use ringfleet_proto::durable::{Part, ShardCut};
 use ringfleet_store::{ImageSource, StoreError};
 use tokio::sync::oneshot;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringfleet_abi::Hlc;
 use ringfleet_abi::limits::HLC_AHEAD_MS_MAX;
 use ringfleet_gpu::image::Image;
-use ringfleet_proto::durable::StoredShard;
+use ringfleet_node_core::jobs::StoredShard;
 
 use super::context::Context;
 

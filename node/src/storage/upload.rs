@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ringfleet_node_core::jobs::PartUpload;
 use ringfleet_proto::control::durability::{CheckpointManifest, GroupEvent, PartRef};
 use ringfleet_proto::control::topics::{Entry, Folder};
-use ringfleet_proto::durable::PartUpload;
 use ringfleet_store::{ImageSource, PartWriter, Store, StoreError};
 use tokio::sync::Mutex;
 

@@ -13,7 +13,7 @@ use ringfleet_abi::{Control, DeviceIndex, SetId, Status};
 use ringfleet_actor::TableDescriptor;
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_gpu::tables::SharedTable;
-use ringfleet_proto::NodeProto;
+use ringfleet_node_core::NodeProto;
 use ringfleet_proto::control::tables::{HeldTable, TableReport, TableView};
 use ringfleet_proto::control::tenants::local_name;
 use ringfleet_proto::control::{Failure, NodeView};

@@ -9,8 +9,8 @@ use futures_util::{FutureExt, StreamExt, stream};
 use ringfleet_abi::ShardId;
 use ringfleet_env::{BoxFuture, Env};
 use ringfleet_proto::control::durability::PartRef;
+use ringfleet_proto::durable::ShardImage;
 use ringfleet_proto::durable::{Part, ShardCut};
-use ringfleet_proto::node::ShardImage;
 
 use crate::delta::{Chunk, Chunker, Stored};
 use crate::index::{Blob, ChannelEntry, Index, ShardEntry};

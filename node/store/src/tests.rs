@@ -25,8 +25,8 @@ use ringfleet_abi::{Envelope, Incarnation, SessionId, SetId, ShardId, ShardIndex
 use ringfleet_env::Env;
 use ringfleet_proto::Source;
 use ringfleet_proto::control::durability::{CheckpointManifest, CheckpointRef, PartRef, StreamRef};
+use ringfleet_proto::durable::ShardImage;
 use ringfleet_proto::durable::{ChannelCut, JournalRecord, Part, ShardCut};
-use ringfleet_proto::node::ShardImage;
 use ringfleet_proto::wire::transfer::FilterState;
 
 use crate::*;

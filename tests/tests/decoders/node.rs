@@ -8,6 +8,7 @@ use ringfleet_abi::{
     ActorId, Control, DeviceIndex, Envelope, Epoch, Flags, Hlc, Incarnation, LostReason, NodeId, SessionId, SetId,
     ShardId, ShardIndex, Status, WorkerIndex,
 };
+use ringfleet_node_core::{Action, DeviceConfig, NodeConfig, NodeProto};
 use ringfleet_proto::control::view::{
     CoordinatorView, DeviceView, MemberView, SetState, SetView, ShardState, ShardView,
 };
@@ -17,9 +18,7 @@ use ringfleet_proto::wire::streams::{Response, unpack};
 use ringfleet_proto::wire::{
     Answer, AnswersWriter, DeliverHeader, DeliverWriter, Frame, PROTOCOL_MAX, RunHeader, TRUNK, decode as decode_frame,
 };
-use ringfleet_proto::{
-    Action, DeviceConfig, Lane, LinkId, NodeConfig, NodeProto, Now, OutboundConfig, PeerIdentity, Source,
-};
+use ringfleet_proto::{Lane, LinkId, Now, OutboundConfig, PeerIdentity, Source};
 use ringfleet_runs::Queue;
 
 use crate::{feed, fuzz, wire};

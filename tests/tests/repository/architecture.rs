@@ -50,6 +50,11 @@ const RULES: &[Rule] = &[
         because: "it is sans-I/O: time, seeds and ids come in as arguments",
     },
     Rule {
+        of: "ringfleet-node-core",
+        forbidden: &[RUNTIME, QUIC, CUDA, CLOCK, RANDOM, DISK, DEVICES],
+        because: "it is sans-I/O: time, seeds and ids come in as arguments",
+    },
+    Rule {
         of: "ringfleet-control",
         forbidden: &[RUNTIME, QUIC, CUDA, CLOCK, RANDOM, DISK],
         because: "it is only a schema",
@@ -109,6 +114,7 @@ const ONLY: &[(&[&str], &[&str])] = &[
     (QUIC, &["ringfleet-link"]),
     (CUDA, &["ringfleet-cuda"]),
     (RAFT, &["ringfleet-coordinator"]),
+    (&["ringfleet-node-core"], &["ringfleet-node", "ringfleet-sim"]),
     (&["rdkafka"], &["ringfleet-connect"]),
     (&["redb"], &["ringfleet-coordinator"]),
     (&["anyhow", "eyre"], &["ringfleet", "ringfleet-operator"]),

@@ -1,10 +1,10 @@
-//! A program that is only a client compiles no coordinator, no device and no sample.
+//! A program that is only a client compiles no coordinator, no node, no device and no sample.
 
 use std::process::Command;
 
 use crate::text::root;
 
-const SERVER_ONLY: [&str; 4] = ["cudarc", "openraft", "ringfleet-actors", "ringfleet-node"];
+const SERVER_ONLY: [&str; 5] = ["cudarc", "openraft", "ringfleet-actors", "ringfleet-node", "ringfleet-node-core"];
 
 /// Those of [`SERVER_ONLY`] that building this package compiles.
 fn server_crates(package: &str, features: &str) -> Vec<&'static str> {
@@ -30,5 +30,5 @@ fn a_client_compiles_neither_openraft_nor_cudarc() {
 
 #[test]
 fn contrast_a_node_compiles_both() {
-    assert_eq!(server_crates("ringfleet-sdk", "node"), ["cudarc", "openraft", "ringfleet-node"]);
+    assert_eq!(server_crates("ringfleet-sdk", "node"), ["cudarc", "openraft", "ringfleet-node", "ringfleet-node-core"]);
 }

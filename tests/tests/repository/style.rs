@@ -19,7 +19,7 @@ const UNSAFE_ALLOWED: &[&str] = &[
     "ctl/python/src/arrow.rs",
 ];
 /// Crates whose logic is a function of its arguments.
-const PURE: &[&str] = &["node/control/src/", "node/proto/src/", "coordinator/core/src/"];
+const PURE: &[&str] = &["node/control/src/", "node/proto/src/", "node/core/src/", "coordinator/core/src/"];
 const LINES_MAX: usize = 1_000;
 /// Fewer lines of Rust in a crate are a stub.
 const LINES_MIN: usize = 20;

@@ -35,18 +35,18 @@ impl Outbound {
     }
 
     /// Messages in all channels.
-    pub(crate) fn len(&self) -> usize {
+    pub fn queued(&self) -> usize {
         self.total
     }
 
     /// Egress stops while `limit` messages are kept. `pressured`: clients wait for this node.
-    pub(crate) fn set_egress_limit(&mut self, limit: usize, pressured: bool) {
+    pub fn set_egress_limit(&mut self, limit: usize, pressured: bool) {
         (self.egress_limit, self.pressured) = (limit, pressured);
     }
 
     /// The messages that are not sent yet, by sending set; windows bound the sent ones. The sum is exact. Its split is sampled, which
     /// keeps the accounting off the message path.
-    pub(crate) fn unsent_by_set(&self) -> BTreeMap<SetId, u64> {
+    pub fn unsent_by_set(&self) -> BTreeMap<SetId, u64> {
         let channels = self.channels.iter().map(|channel| (&channel.unacked, channel.unexecuted()));
         let queues = channels.chain(self.trunks.all.iter().map(|trunk| (&trunk.rows, trunk.kept_sent())));
         let mut left: usize = queues.clone().map(|(queue, sent)| queue.len() - sent).sum();
@@ -65,7 +65,7 @@ impl Outbound {
     }
 
     /// Drops up to a quarter of each channel's unsent messages: the newest that `set` sent. No peer knows their sequence numbers.
-    pub(crate) fn shed(&mut self, set: SetId) -> Option<DeadLetters> {
+    pub fn shed(&mut self, set: SetId) -> Option<DeadLetters> {
         let has_unsent = |trunk: u32| self.trunks.all[trunk as usize].has_unsent();
         self.leave_all(&self.joined(|channel| channel.joined.is_some_and(|joined| has_unsent(joined.trunk))));
         let (mut sample, mut count) = (None, 0);
@@ -104,12 +104,12 @@ impl Outbound {
     }
 
     /// Whether so little waits that one more, for whichever shard, congests nothing.
-    pub(crate) fn is_nearly_empty(&self) -> bool {
+    pub fn is_nearly_empty(&self) -> bool {
         self.total * 4 < self.config.channel_max
     }
 
     /// Gives up channels that have held clients up for too long and whose shard has no owner. Others wait for as long as it takes.
-    pub(crate) fn relieve(&mut self, now: Now) {
+    pub fn relieve(&mut self, now: Now) {
         self.now = now;
         if !self.is_congested() && !self.pressured {
             self.congested_since = None;
@@ -129,7 +129,7 @@ impl Outbound {
     }
 
     /// When [`Outbound::relieve`] has something to do, in monotonic ns; at once where it has to note that congestion began or ended.
-    pub(crate) fn relief_due_ns(&self) -> Option<u64> {
+    pub fn relief_due_ns(&self) -> Option<u64> {
         match (self.is_congested() || self.pressured, self.congested_since) {
             (false, None) => None,
             (true, Some(since)) => Some(since + UNDELIVERABLE_AFTER_MS * NS_PER_MS),
@@ -138,7 +138,7 @@ impl Outbound {
     }
 
     /// Nothing could be sent until now: congestion counts from here.
-    pub(crate) fn restart_relief(&mut self, now: Now) {
+    pub fn restart_relief(&mut self, now: Now) {
         self.congested_since = Some(now.mono_ns);
     }
 

@@ -18,7 +18,7 @@ impl Outbound {
     }
 
     /// Sends nothing to these sets. Channels to all others resume without a backoff.
-    pub(crate) fn freeze(&mut self, sets: Vec<SetId>) {
+    pub fn freeze(&mut self, sets: Vec<SetId>) {
         if sets == self.frozen {
             return;
         }
@@ -36,7 +36,7 @@ impl Outbound {
     }
 
     /// A copy of all messages to these sets that are not acknowledged as handled.
-    pub(crate) fn unacknowledged(&self, sets: &[u16]) -> Vec<(ChannelCut, Queue)> {
+    pub fn unacknowledged(&self, sets: &[u16]) -> Vec<(ChannelCut, Queue)> {
         let is_in_trunk = |channel: &Channel| sets.contains(&channel.shard.set.0);
         assert!(
             self.joined(is_in_trunk).is_empty(),
@@ -52,16 +52,17 @@ impl Outbound {
     }
 
     /// The sending and the durable receiving set of each message that a broken channel has lost since the last call.
-    pub(crate) fn take_durable_losses(&mut self) -> BTreeSet<(u16, SetId)> {
+    pub fn take_durable_losses(&mut self) -> BTreeSet<(u16, SetId)> {
         std::mem::take(&mut self.durable_losses)
     }
 
-    pub(crate) fn forget_losses_to(&mut self, sets: &[u16]) {
+    /// Forgets the losses of messages to these sets, because a rollback makes up for them.
+    pub fn forget_losses_to(&mut self, sets: &[u16]) {
         self.durable_losses.retain(|(_, to)| !sets.contains(&to.0));
     }
 
     /// Reports the unsent messages between these sets lost. The sent ones go when the receiver's new epoch breaks the channel.
-    pub(crate) fn drop_between(&mut self, sets: &[u16]) {
+    pub fn drop_between(&mut self, sets: &[u16]) {
         self.leave_all(&self.joined(|channel| sets.contains(&channel.shard.set.0)));
         for slot in 0..self.channels.len() as u32 {
             let channel = &mut self.channels[slot as usize];

@@ -7,7 +7,7 @@ use super::channel::Channel;
 
 /// The last message of a sender in one channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub struct Mark {
     pub(super) shard: ShardId,
     pub(super) generation: u32,
     seq: u64,
@@ -28,14 +28,14 @@ impl Channel {
 
 impl Mark {
     /// The shard for which the message is.
-    pub(crate) fn shard(&self) -> ShardId {
+    pub fn shard(&self) -> ShardId {
         self.shard
     }
 }
 
 impl Outbound {
     /// Finds the last message of each sender in each channel. `sender` gives the numbers, below `senders`, of those that are looked for.
-    pub(crate) fn last_of_each(
+    pub fn last_of_each(
         &self,
         senders: usize,
         sender: impl Fn(&Envelope) -> Option<usize>,
@@ -60,14 +60,14 @@ impl Outbound {
 
     /// The last message of a channel that waits to be sent or acknowledged.
     #[must_use]
-    pub(crate) fn last_of(&self, shard: ShardId) -> Option<Mark> {
+    pub fn last_of(&self, shard: ShardId) -> Option<Mark> {
         let channel = self.waiting_channel(shard)?;
         Some(channel.mark(self.trunks.end(channel)))
     }
 
     /// Since when a channel has waited for something of it to be handled, in monotonic ns; `None` if it waits for nothing.
     #[must_use]
-    pub(crate) fn waits_since_ns(&self, shard: ShardId) -> Option<u64> {
+    pub fn waits_since_ns(&self, shard: ShardId) -> Option<u64> {
         self.waiting_channel(shard).map(|channel| channel.waits_since_ns)
     }
 
@@ -81,13 +81,13 @@ impl Outbound {
 
     /// Whether what a mark names may wait under another number now.
     #[must_use]
-    pub(crate) fn is_renumbered(&self, mark: &Mark) -> bool {
+    pub fn is_renumbered(&self, mark: &Mark) -> bool {
         self.slot_of(mark).is_some_and(|slot| self.channels[slot as usize].generation != mark.generation)
     }
 
     /// Whether what a mark names waits to be sent or acknowledged.
     #[must_use]
-    pub(crate) fn is_waiting(&self, mark: &Mark) -> bool {
+    pub fn is_waiting(&self, mark: &Mark) -> bool {
         let Some(slot) = self.slot_of(mark) else { return false };
         let channel = &self.channels[slot as usize];
         // Shedding or a recall may have left the channel shorter than the mark.
@@ -97,13 +97,13 @@ impl Outbound {
 
     /// Whether somebody runs the shard for which the marked message is.
     #[must_use]
-    pub(crate) fn is_open(&self, mark: &Mark) -> bool {
+    pub fn is_open(&self, mark: &Mark) -> bool {
         self.slot_of(mark).is_some_and(|slot| self.channels[slot as usize].open)
     }
 
     /// Gives up what `of_it` selects of the marked channel, and what may have been executed of that channel: only a generation that
     /// ends tells the receiver that something is missing.
-    pub(crate) fn lose(&mut self, mark: &Mark, reason: LostReason, of_it: impl Fn(&Envelope) -> bool) {
+    pub fn lose(&mut self, mark: &Mark, reason: LostReason, of_it: impl Fn(&Envelope) -> bool) {
         let Some(slot) = self.slot_of(mark) else { return };
         self.leave(slot);
         let channel = &self.channels[slot as usize];

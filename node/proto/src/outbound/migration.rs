@@ -11,7 +11,7 @@ impl Outbound {
     /// Moves the messages that `select` picks, and that were provably not executed, from the marked channel to the front of `into`.
     /// Returns the mark of the last selected message that may still be executed: call again until there is none. A later call can
     /// only find earlier messages, so `into` stays in order.
-    pub(crate) fn recall(
+    pub fn recall(
         &mut self,
         mark: Mark,
         select: impl Fn(&Envelope) -> bool,
@@ -42,12 +42,7 @@ impl Outbound {
 
     /// Puts messages ahead of all that a shard of this node has not accepted. `next` gives the sequence that its filter of a generation
     /// takes next. Returns false, and takes nothing, if the channel leads to another node.
-    pub(crate) fn put_first(
-        &mut self,
-        shard: ShardId,
-        messages: &[Envelope],
-        next: impl FnOnce(u32) -> Option<u64>,
-    ) -> bool {
+    pub fn put_first(&mut self, shard: ShardId, messages: &[Envelope], next: impl FnOnce(u32) -> Option<u64>) -> bool {
         let Ok(slot) = self.channel_of(shard) else { return false };
         let channel = &mut self.channels[slot as usize];
         if channel.target.is_some_and(|target| Source::Node(self.peers.of(target.peer).incarnation) != self.source) {
@@ -68,7 +63,7 @@ impl Outbound {
     }
 
     /// Appends a recalled message. It passed the limits once and cannot be refused again.
-    pub(crate) fn requeue(&mut self, shard: ShardId, envelope: &Envelope) -> Result<(), EnqueueError> {
+    pub fn requeue(&mut self, shard: ShardId, envelope: &Envelope) -> Result<(), EnqueueError> {
         let slot = self.channel_of(shard)?;
         self.push(slot, envelope);
         Ok(())

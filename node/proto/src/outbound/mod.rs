@@ -40,7 +40,7 @@ mod trunk;
 mod types;
 
 pub use appender::Appender;
-pub(crate) use leaving::Mark;
+pub use leaving::Mark;
 pub use types::{EnqueueError, GiveUpError, OutboundConfig, OutboundEvent, OutboundStats};
 
 use std::collections::{BTreeSet, VecDeque};

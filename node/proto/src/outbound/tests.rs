@@ -487,7 +487,7 @@ fn a_batch_leaves_the_same_frames_and_bounds_as_single_messages() {
         assert_eq!(position, singly.enqueue(of(key), &message(key)).ok());
     }
     drop(appender);
-    let bounds = |outbound: &Outbound| (outbound.len(), outbound.room(shard(0)), outbound.is_congested());
+    let bounds = |outbound: &Outbound| (outbound.queued(), outbound.room(shard(0)), outbound.is_congested());
     assert_eq!((bounds(&batched), asked.get()), ((90, 40, true), 2));
     assert_eq!(batched.peers.iter().map(|peer| peer.queued).sum::<usize>(), 90);
     assert_eq!(sent(&mut batched), sent(&mut singly));

@@ -101,18 +101,18 @@ impl<'a> Run<'a> {
 
     /// Its columns, unless its frame is plain.
     #[inline]
-    pub(crate) fn block(&self) -> Option<Block<'a>> {
+    pub fn block(&self) -> Option<Block<'a>> {
         self.envelopes.block()
     }
 
     /// Its columns, if its sender declares that it has only ordinary one-slot messages.
     #[inline]
-    pub(crate) fn simple(&self) -> Option<Block<'a>> {
+    pub fn simple(&self) -> Option<Block<'a>> {
         self.envelopes.block().filter(|_| self.declared & SIMPLE != 0)
     }
 
     /// Whether the sender of a simple run declares that it may have asks.
-    pub(crate) fn may_ask(&self) -> bool {
+    pub fn may_ask(&self) -> bool {
         self.declared & MAY_ASK != 0
     }
 }

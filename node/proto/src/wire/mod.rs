@@ -31,7 +31,7 @@ pub mod failed_tells;
 mod hello;
 #[doc(hidden)]
 pub mod key_texts;
-pub(crate) mod pressure;
+pub mod pressure;
 #[doc(hidden)]
 pub mod producers;
 mod replies;
@@ -53,7 +53,7 @@ pub use deliver::{
 };
 pub use hello::{HELLO_BYTES, Hello, MAGIC, encode_goodbye, encode_hello};
 pub use pressure::{Pressure, PressureFrame};
-pub(crate) use replies::write_run as write_reply_run;
+pub use replies::write_run as write_reply_run;
 pub use replies::{REPLIES_HEADER_BYTES, Replies, RepliesWriter, pack_replies};
 pub use versions::{PROTOCOL_MAX, PROTOCOL_MIN, Versions};
 
@@ -71,7 +71,7 @@ const KIND_PACKED_REPLIES: u16 = 8;
 const KIND_TRUNK_DELIVER: u16 = 9;
 
 /// A `Busy` for this attempt refuses nothing and ends the sender's backoff. Attempts start at 1, so older senders ignore it as stale.
-pub(crate) const ATTEMPT_RETRY_NOW: u32 = 0;
+pub const ATTEMPT_RETRY_NOW: u32 = 0;
 
 const SOURCE_NODE: u16 = 0;
 const SOURCE_CLIENT: u16 = 1;

@@ -10,9 +10,9 @@ use super::{WireError, begin, u16_at, u32_at};
 
 pub(super) const KIND_PRESSURE: u16 = 32;
 /// The first version with `Pressure` frames.
-pub(crate) const PRESSURE_SINCE: u16 = 3;
+pub const PRESSURE_SINCE: u16 = 3;
 /// Sets in one frame. A node with more congested sets asks all clients to wait.
-pub(crate) const PRESSURE_SETS_MAX: usize = 256;
+pub const PRESSURE_SETS_MAX: usize = 256;
 
 /// The backpressure that one node asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

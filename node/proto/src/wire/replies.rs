@@ -81,7 +81,7 @@ pub fn pack_replies(plain: &[u8], packed: &mut Vec<u8>) {
 }
 
 /// Writes these replies of a run as a packed frame, by copying their columns.
-pub(crate) fn write_run(frame: &mut Vec<u8>, session: SessionId, lease_end_ms: u64, run: &Run, rows: Range<usize>) {
+pub fn write_run(frame: &mut Vec<u8>, session: SessionId, lease_end_ms: u64, run: &Run, rows: Range<usize>) {
     begin(frame, KIND_PACKED_REPLIES, run.layout().bits(), rows.len() as u32);
     frame.extend_from_slice(cast_slice(&[u64::from(session.0), lease_end_ms]));
     frame.extend_from_slice(bytemuck::bytes_of(&run.base));
@@ -110,7 +110,9 @@ impl<'b> RepliesWriter<'b> {
         Self { buffer }
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// How many replies the frame has so far.
+    #[inline]
+    pub fn count(&self) -> usize {
         (self.buffer.len() - REPLIES_HEADER_BYTES) / ENVELOPE_BYTES
     }
 
@@ -122,7 +124,7 @@ impl<'b> RepliesWriter<'b> {
     /// Appends several; returns how many there are now.
     pub fn envelopes(&mut self, envelopes: &[Envelope]) -> usize {
         self.buffer.extend_from_slice(cast_slice(envelopes));
-        let count = self.len();
+        let count = self.count();
         self.buffer[4..8].copy_from_slice(&(count as u32).to_le_bytes());
         count
     }

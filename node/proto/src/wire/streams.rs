@@ -142,7 +142,7 @@ pub fn slots(bytes: &[u8]) -> impl ExactSizeIterator<Item = Envelope> {
 }
 
 /// Packs the first messages of these slots into a `Published` frame that has none yet. Returns how many slots it took.
-pub(crate) fn pack_published(frame: &mut Vec<u8>, log: &Queue, slots: Range<usize>) -> usize {
+pub fn pack_published(frame: &mut Vec<u8>, log: &Queue, slots: Range<usize>) -> usize {
     frame[..2].copy_from_slice(&KIND_PACKED_PUBLISHED.to_le_bytes());
     frame.extend_from_slice(&[0; 4]);
     let packed = log.pack(slots, frame);

@@ -7,7 +7,7 @@
 //!   `sent + client_in + node_in - taken_back = handled + replies_out + node_out + dead + lost`.
 
 use ringfleet_abi::{DeadReason, WorkerCounters};
-use ringfleet_proto::Ledger;
+use ringfleet_node_core::Ledger;
 
 use super::Violation;
 

@@ -1,0 +1,138 @@
+//! Drives [`Residence`](super::residence::Residence) towards the view, and tells it which shards migration or recovery controls.
+
+use ringfleet_abi::{DeviceIndex, Epoch, NodeId, ShardId, Status};
+use ringfleet_control::NodeView;
+use ringfleet_proto::wire::Answer;
+
+use super::NodeProto;
+use super::worker::What;
+
+impl NodeProto {
+    /// Brings sets and shards to what the view says.
+    pub(super) fn place(&mut self, view: &NodeView) {
+        self.residence.adopt(view, &mut self.effects);
+        // Shards that leave first: their routes must lead away before anything new is routed.
+        let resident: Vec<ShardId> = self.residence.residents().map(|resident| resident.shard).collect();
+        let leaving: Vec<u32> = resident.into_iter().filter_map(|shard| self.take_step(shard)).collect();
+        leaving.into_iter().for_each(|slot| self.send_back(slot));
+        // Before anything is assigned: a removed set may make room for one whose shards are to live here now.
+        self.residence.remove_sets(&mut self.effects);
+        self.residence.tell_sets(&mut self.effects);
+        for shard in &view.shards {
+            if shard.incarnation == self.config.incarnation.0 {
+                self.reconcile(shard.shard_id());
+            }
+        }
+        self.residence.commit_routes(&mut self.effects);
+        self.residence.report_applied(&mut self.effects);
+    }
+
+    /// Takes the next step of one shard towards what the view says.
+    pub(super) fn reconcile(&mut self, shard: ShardId) {
+        if let Some(slot) = self.take_step(shard) {
+            self.send_back(slot);
+        }
+    }
+
+    /// Returns the shard's slot if its queued messages must be sent back.
+    fn take_step(&mut self, shard: ShardId) -> Option<u32> {
+        let (is_migrating, is_recovering) = (self.migrations.controls(shard), self.durable.is_recovering(shard.set));
+        let must_wait = is_recovering || self.durable.awaits_type(shard.set);
+        self.residence.reconcile(shard, is_migrating, must_wait, &mut self.effects)
+    }
+
+    /// Gives everything that no worker has seen back to its senders.
+    fn send_back(&mut self, slot: u32) {
+        self.review_trunks();
+        let Some(resident) = self.residence.at(slot) else { return };
+        let placed = self.residence.placed(resident.shard).unwrap_or_default();
+        let queue = self.residence.queue_mut(resident.device, resident.worker);
+        for run in queue.withdraw(|run| run.resident == slot && run.what != What::Marker) {
+            let moved = |shard, generation, attempt, at| Answer::Moved {
+                shard,
+                generation,
+                attempt,
+                at,
+                certain: true,
+                epoch: placed.epoch,
+                hint: NodeId(placed.node),
+            };
+            self.withdrawn(&run, moved);
+        }
+    }
+
+    /// Handles a status that no migration, checkpoint or flow control has taken.
+    pub(super) fn placement_status(&mut self, device: DeviceIndex, status: Status) {
+        match status {
+            Status::Assigned { shard, epoch, .. } => self.residence.assigned(device, shard, epoch),
+            Status::AssignFailed { shard, epoch } => {
+                self.residence.assign_failed(device, shard, epoch, &mut self.inbound, &mut self.effects)
+            }
+            Status::RouteFlushed { version } => {
+                if self.residence.return_flushed(device, version, &mut self.effects) {
+                    self.requeue_returned(device);
+                    self.residence.flushed(device, version, self.now, &self.outbound, &mut self.effects);
+                    self.report_left();
+                }
+            }
+            Status::Released { shard, epoch } => self.released(device, shard, epoch),
+            // No migration waits for these any more.
+            Status::Captured { .. } | Status::Restored { .. } | Status::TransferFailed { .. } => {}
+            // Logged and counted by the shell; nothing to decide.
+            Status::Started { .. }
+            | Status::ActorFailed { .. }
+            | Status::ActorFailedAt { .. }
+            | Status::Fenced
+            | Status::Unfenced
+            | Status::WorkerLost { .. }
+            | Status::WorkerStalled { .. }
+            | Status::WorkerResumed { .. }
+            | Status::Backlog { .. }
+            | Status::Blocked { .. }
+            | Status::DeadLetters(_)
+            | Status::Spans(_)
+            | Status::SpansLost { .. }
+            | Status::TableLoaded { .. }
+            | Status::TableFailed { .. }
+            | Status::TableBound { .. }
+            | Status::Shadow { .. }
+            | Status::Stopped => {}
+        }
+        self.settle_routes();
+        self.residence.commit_routes(&mut self.effects);
+        self.residence.report_applied(&mut self.effects);
+    }
+
+    fn released(&mut self, device: DeviceIndex, shard: ShardId, device_epoch: Epoch) {
+        let released =
+            self.residence.released(device, shard, device_epoch, self.now, &mut self.inbound, &mut self.effects);
+        let Some(epoch) = released else { return };
+        // The view may want it here again, at a later epoch.
+        if self.residence.placed(shard).is_some_and(|placed| placed.epoch != epoch) {
+            self.reconcile(shard);
+        }
+        self.residence.remove_sets(&mut self.effects);
+    }
+
+    pub(super) fn settle_routes(&mut self) {
+        self.residence.settle_routes(self.now, &self.outbound, &mut self.effects);
+    }
+
+    pub(super) fn report_left(&mut self) {
+        self.residence.report_left(self.now, &self.lease, &mut self.outbound, &mut self.effects);
+    }
+
+    /// Shards that the view has here and that no device could take, until they are placed elsewhere.
+    #[must_use]
+    pub fn shards_failed(&self) -> usize {
+        self.residence.shards_failed(|shard| {
+            self.migrations.controls(shard) || self.durable.is_recovering(shard.set) || self.is_retyping(shard.set)
+        })
+    }
+
+    /// Shards that live here and to which actors of their own device send through the agent.
+    #[must_use]
+    pub fn shards_detoured(&self) -> usize {
+        self.residence.shards_detoured()
+    }
+}
