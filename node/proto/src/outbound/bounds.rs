@@ -29,12 +29,14 @@ impl Outbound {
     }
 
     /// How many envelopes may be taken from devices now: 0, or [`EGRESS_RESERVE`].
+    #[inline]
     #[must_use]
     pub fn can_take_egress(&self, _now: Now) -> usize {
         if self.total >= self.egress_limit { 0 } else { EGRESS_RESERVE }
     }
 
     /// Messages in all channels.
+    #[inline]
     pub fn queued(&self) -> usize {
         self.total
     }

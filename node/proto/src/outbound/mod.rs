@@ -180,6 +180,7 @@ impl Outbound {
     // ---- messages ----
 
     /// The time of what follows; every `handle_*` tells it too.
+    #[inline]
     pub fn set_now(&mut self, now: Now) {
         self.now = now;
     }

@@ -127,6 +127,7 @@ impl<'a> Answers<'a> {
     }
 
     /// The answers, in order.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = Answer> + Clone + use<'a> {
         let (mut body, is_short) = (self.body, self.is_short);
         std::iter::from_fn(move || {
@@ -254,6 +255,7 @@ impl<'b> AnswersWriter<'b> {
     }
 
     /// Appends an answer.
+    #[inline]
     pub fn answer(&mut self, answer: &Answer) {
         self.count += 1;
         let (kind, detail, attempt, first, second, third) = match *answer {

@@ -25,6 +25,7 @@ impl<'a> Envelopes<'a> {
         }
     }
 
+    #[inline]
     pub(super) fn block(&self) -> Option<Block<'a>> {
         if let Self::Packed(block) = *self { Some(block) } else { None }
     }

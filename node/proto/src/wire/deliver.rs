@@ -112,6 +112,7 @@ impl<'a> Run<'a> {
     }
 
     /// Whether the sender of a simple run declares that it may have asks.
+    #[inline]
     pub fn may_ask(&self) -> bool {
         self.declared & MAY_ASK != 0
     }
@@ -119,6 +120,7 @@ impl<'a> Run<'a> {
 
 impl<'a> Deliver<'a> {
     /// Its runs, in order.
+    #[inline]
     #[must_use]
     pub fn runs(&self) -> Runs<'a> {
         self.runs
@@ -131,6 +133,7 @@ impl<'a> Deliver<'a> {
     }
 
     /// Whether it may have runs that join or belong to a trunk.
+    #[inline]
     #[must_use]
     pub fn has_trunks(&self) -> bool {
         self.runs.kind == KIND_TRUNK_DELIVER
@@ -148,6 +151,7 @@ pub struct Runs<'a> {
 impl<'a> Iterator for Runs<'a> {
     type Item = Run<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Run<'a>> {
         if self.left == 0 {
             return None;

@@ -105,6 +105,7 @@ impl<'b> RepliesWriter<'b> {
     }
 
     /// Goes on with a frame that was begun before.
+    #[inline]
     pub fn resume(buffer: &'b mut Vec<u8>) -> Self {
         assert!(buffer.len() >= REPLIES_HEADER_BYTES, "only a begun frame is resumed");
         Self { buffer }
@@ -122,6 +123,7 @@ impl<'b> RepliesWriter<'b> {
     }
 
     /// Appends several; returns how many there are now.
+    #[inline]
     pub fn envelopes(&mut self, envelopes: &[Envelope]) -> usize {
         self.buffer.extend_from_slice(cast_slice(envelopes));
         let count = self.count();
