@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringfleet_abi::{ActorId, DeadLetters, DeadReason, Failure, SetId};
 use ringfleet_env::{Env, Instant};
-use ringfleet_node_core::node::FlowReport;
+use ringfleet_node_core::FlowReport;
 use ringfleet_proto::control::NodeView;
 use ringfleet_proto::control::document::TENANT_DEFAULT;
 use ringfleet_proto::control::tenants::tenant_of;

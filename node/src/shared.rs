@@ -105,7 +105,7 @@ pub struct Snapshot {
     #[doc(hidden)]
     pub groups: BTreeMap<String, crate::storage::GroupMetrics>,
     #[doc(hidden)]
-    pub topics: ringfleet_node_core::node::TopicStats,
+    pub topics: ringfleet_node_core::TopicStats,
     #[doc(hidden)]
     pub key_texts: crate::metrics::KeyTexts,
     /// Named producers.

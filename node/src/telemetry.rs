@@ -7,7 +7,7 @@ use ringfleet_env::Instant;
 use ringfleet_gpu::hot_keys::HotKey;
 use ringfleet_gpu::profile::{Activity, Profile};
 use ringfleet_node_core::NodeProto;
-use ringfleet_node_core::node::RunStats;
+use ringfleet_node_core::RunStats;
 use ringfleet_node_core::telemetry::{Histogram, SetTraffic};
 use ringfleet_proto::control::NodeView;
 

@@ -5,8 +5,6 @@ use ringfleet_control::migration::MigrationReport;
 use ringfleet_proto::durable::ShardImage;
 use ringfleet_proto::peer::{CloseReason, Lane, LinkId};
 
-use crate::node::RestoreTimers;
-
 /// An effect, as data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -43,7 +41,6 @@ pub enum Action {
         control: Control,
     },
     /// Give a device an image and submit [`Control::Restore`], in order with other controls.
-    #[doc(hidden)]
     Restore {
         /// To which device.
         device: DeviceIndex,
@@ -57,7 +54,6 @@ pub enum Action {
         timers: RestoreTimers,
     },
     /// Tell the coordinator about a migration.
-    #[doc(hidden)]
     ReportMigration(MigrationReport),
     /// A peer has seen a younger view than ours: fetch it.
     NeedView {
@@ -96,4 +92,16 @@ pub enum Action {
     },
     /// The view says that this incarnation is dead (C2). Forget everything and join anew; nothing is accepted or sent any more.
     Fenced,
+}
+
+/// What a restore does with the image's timers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreTimers {
+    /// They occupy their slots and must not fire.
+    Parked,
+    /// They run.
+    Running {
+        /// Time to subtract from each delay; never more than has passed since the capture.
+        elapsed_ms: u32,
+    },
 }

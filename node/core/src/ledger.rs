@@ -75,6 +75,13 @@ pub struct Ledger {
 }
 
 impl Ledger {
+    /// Counts messages that were accepted into a worker's queue.
+    #[inline]
+    pub(crate) fn accept(&mut self, is_from_client: bool, count: u64) {
+        *if is_from_client { &mut self.client_in } else { &mut self.node_in } += count;
+        self.pending_now += count;
+    }
+
     /// Adds another incarnation's counters.
     pub fn add(&mut self, other: &Ledger) {
         for (sum, value) in self.dead.iter_mut().zip(other.dead).chain(self.lost.iter_mut().zip(other.lost)) {
@@ -117,5 +124,29 @@ impl Ledger {
             + self.lost_total()
             + self.outbound_now
             + self.pending_now
+    }
+}
+
+/// What the agent has given to one device and taken from it, in messages: with the counters of its workers it says what was lost with it
+/// (C7).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DeviceAccount {
+    /// Messages that its workers were done with: the device's part of [`Ledger::ingress_done`].
+    pub ingress_done: u64,
+    /// Messages that were taken from its egress: its part of [`Ledger::egress_in`].
+    pub egress_in: u64,
+    /// Its part of [`Ledger::timers_captured`].
+    pub timers_captured: u64,
+    /// Its part of [`Ledger::timers_restored`].
+    pub timers_restored: u64,
+}
+
+impl DeviceAccount {
+    /// Adds another device's.
+    pub fn add(&mut self, other: &Self) {
+        self.ingress_done += other.ingress_done;
+        self.egress_in += other.egress_in;
+        self.timers_captured += other.timers_captured;
+        self.timers_restored += other.timers_restored;
     }
 }

@@ -6,7 +6,7 @@ use ringfleet_abi::limits::TIMER_DELAY_MS_MAX;
 use ringfleet_abi::{Control, DeviceIndex, Epoch, ShardId, Status};
 use ringfleet_gpu::image::Image;
 use ringfleet_node_core::NodeProto;
-use ringfleet_node_core::node::RestoreTimers;
+use ringfleet_node_core::RestoreTimers;
 use ringfleet_proto::durable::ShardImage;
 
 use super::Agent;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringfleet_abi::{Hlc, Status};
 use ringfleet_gpu::image::Contents;
 use ringfleet_node_core::NodeProto;
-use ringfleet_node_core::node::ShardRows;
+use ringfleet_node_core::ShardRows;
 use ringfleet_proto::wire::streams::StateRow;
 
 use super::Agent;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfleet_node_core::node::ProducerStats;
+use ringfleet_node_core::ProducerStats;
 use ringfleet_proto::control::NodeView;
 
 use super::{Page, Result, gauge};

@@ -1,7 +1,7 @@
 //! Topics and their subscribers.
 
 use ringfleet_abi::limits::ENVELOPE_BYTES;
-use ringfleet_node_core::node::TopicStats;
+use ringfleet_node_core::TopicStats;
 
 use super::{Page, Result};
 

@@ -1,7 +1,7 @@
 //! Rates, queues and latency histograms, per set and per device.
 
 use prometheus::proto::{self, Bucket, LabelPair, Metric, MetricFamily, MetricType};
-use ringfleet_node_core::node::RunStats;
+use ringfleet_node_core::RunStats;
 use ringfleet_node_core::telemetry::{BUCKET_BOUNDS_US, Histogram};
 
 use super::{Page, Result, gauge};

@@ -6,8 +6,8 @@ use ringfleet_abi::SetId;
 use ringfleet_abi::control::TYPE_SLOT;
 use ringfleet_actor::loaded::Loaded;
 use ringfleet_gpu::image::Image;
+use ringfleet_node_core::Captured;
 use ringfleet_node_core::NodeProto;
-use ringfleet_node_core::node::retypes::Captured;
 use ringfleet_proto::control::NodeView;
 
 use super::{Outcome, Packages, convert};

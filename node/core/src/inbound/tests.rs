@@ -28,18 +28,18 @@ fn answers(inbound: &mut Inbound) -> Vec<Answer> {
 /// Admits and accepts; returns how many were new.
 fn take(inbound: &mut Inbound, source: u32, run: &RunHeader) -> u32 {
     match inbound.admit(source, run) {
-        Admission::Take { filter, skip } => {
+        Filtered::Take { filter, skip } => {
             inbound.accept(filter, run.count - skip);
             run.count - skip
         }
-        Admission::Done { .. } => 0,
+        Filtered::Done { .. } => 0,
     }
 }
 
 fn filter_of(inbound: &mut Inbound, source: u32, run: &RunHeader) -> FilterId {
     match inbound.admit(source, run) {
-        Admission::Take { filter, .. } => filter,
-        Admission::Done { .. } => panic!("nothing new in {run:?}"),
+        Filtered::Take { filter, .. } => filter,
+        Filtered::Done { .. } => panic!("nothing new in {run:?}"),
     }
 }
 

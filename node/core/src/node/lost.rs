@@ -37,31 +37,8 @@ use ringfleet_abi::{DeviceIndex, LostReason};
 use ringfleet_proto::now::Now;
 
 use super::NodeProto;
-use super::residence::{Resident, State};
-
-/// What the agent has given to one device and taken from it, in messages: with the counters of its workers it says what was lost with it
-/// (C7).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DeviceAccount {
-    /// Messages that its workers were done with: the device's part of [`crate::Ledger::ingress_done`].
-    pub ingress_done: u64,
-    /// Messages that were taken from its egress: its part of [`crate::Ledger::egress_in`].
-    pub egress_in: u64,
-    /// Its part of [`crate::Ledger::timers_captured`].
-    pub timers_captured: u64,
-    /// Its part of [`crate::Ledger::timers_restored`].
-    pub timers_restored: u64,
-}
-
-impl DeviceAccount {
-    /// Adds another device's.
-    pub fn add(&mut self, other: &Self) {
-        self.ingress_done += other.ingress_done;
-        self.egress_in += other.egress_in;
-        self.timers_captured += other.timers_captured;
-        self.timers_restored += other.timers_restored;
-    }
-}
+use crate::ledger::DeviceAccount;
+use crate::residence::{Resident, State};
 
 impl NodeProto {
     /// A device with one member is gone with everything that was on it. All that it had published must have been handed over, and nothing
@@ -125,8 +102,8 @@ impl NodeProto {
     fn vacate(&mut self, device: DeviceIndex, member: usize) {
         let workers = self.residence.mark_lost(member);
         self.flow.reset_workers(device, workers);
-        self.give_up_pending(member, LostReason::ShardRestarted);
-        self.lose_returned_with(member);
+        self.completion().give_up_pending(member, LostReason::ShardRestarted);
+        self.backlog_handler().lose_returned_with(member);
         self.topics.note_loss();
         self.durable.lose_shadows_on(device);
         // A migration keeps the filters of its shard, which may yet resume on another device.

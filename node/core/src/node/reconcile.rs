@@ -1,11 +1,9 @@
-//! Drives [`Residence`](super::residence::Residence) towards the view, and tells it which shards migration or recovery controls.
+//! Drives [`Residence`](crate::residence::Residence) towards the view, and tells it which shards migration or recovery controls.
 
-use ringfleet_abi::{DeviceIndex, Epoch, NodeId, ShardId, Status};
+use ringfleet_abi::{DeviceIndex, Epoch, ShardId, Status};
 use ringfleet_control::NodeView;
-use ringfleet_proto::wire::Answer;
 
 use super::NodeProto;
-use super::worker::What;
 
 impl NodeProto {
     /// Brings sets and shards to what the view says.
@@ -14,7 +12,7 @@ impl NodeProto {
         // Shards that leave first: their routes must lead away before anything new is routed.
         let resident: Vec<ShardId> = self.residence.residents().map(|resident| resident.shard).collect();
         let leaving: Vec<u32> = resident.into_iter().filter_map(|shard| self.take_step(shard)).collect();
-        leaving.into_iter().for_each(|slot| self.send_back(slot));
+        leaving.into_iter().for_each(|slot| self.completion().send_back(slot));
         // Before anything is assigned: a removed set may make room for one whose shards are to live here now.
         self.residence.remove_sets(&mut self.effects);
         self.residence.tell_sets(&mut self.effects);
@@ -30,7 +28,7 @@ impl NodeProto {
     /// Takes the next step of one shard towards what the view says.
     pub(super) fn reconcile(&mut self, shard: ShardId) {
         if let Some(slot) = self.take_step(shard) {
-            self.send_back(slot);
+            self.completion().send_back(slot);
         }
     }
 
@@ -39,26 +37,6 @@ impl NodeProto {
         let (is_migrating, is_recovering) = (self.migrations.controls(shard), self.durable.is_recovering(shard.set));
         let must_wait = is_recovering || self.durable.awaits_type(shard.set);
         self.residence.reconcile(shard, is_migrating, must_wait, &mut self.effects)
-    }
-
-    /// Gives everything that no worker has seen back to its senders.
-    fn send_back(&mut self, slot: u32) {
-        self.review_trunks();
-        let Some(resident) = self.residence.at(slot) else { return };
-        let placed = self.residence.placed(resident.shard).unwrap_or_default();
-        let queue = self.residence.queue_mut(resident.device, resident.worker);
-        for run in queue.withdraw(|run| run.resident == slot && run.what != What::Marker) {
-            let moved = |shard, generation, attempt, at| Answer::Moved {
-                shard,
-                generation,
-                attempt,
-                at,
-                certain: true,
-                epoch: placed.epoch,
-                hint: NodeId(placed.node),
-            };
-            self.withdrawn(&run, moved);
-        }
     }
 
     /// Handles a status that no migration, checkpoint or flow control has taken.
@@ -70,7 +48,7 @@ impl NodeProto {
             }
             Status::RouteFlushed { version } => {
                 if self.residence.return_flushed(device, version, &mut self.effects) {
-                    self.requeue_returned(device);
+                    self.backlog_handler().requeue_returned(device);
                     self.residence.flushed(device, version, self.now, &self.outbound, &mut self.effects);
                     self.report_left();
                 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
 
 use super::NodeProto;
-pub use super::durability::Captured;
+use crate::durability::Captured;
 
 impl NodeProto {
     /// Pauses and captures the shards of a set. Returns false while an earlier change of the set is under way.

@@ -13,7 +13,7 @@ use ringfleet_runs::{Destination, Sorter};
 use super::net::{fields, payload};
 use super::rng::Rng;
 use super::topics::{TOPIC, stretched, whole};
-use crate::node::RestoreTimers;
+use crate::action::RestoreTimers;
 
 /// What was handled where, and whether it was in order.
 #[derive(Debug, Default)]

@@ -16,7 +16,7 @@ use ringfleet_proto::now::NS_PER_MS;
 use super::net::{Faults, Net, STEP_NS, Shape};
 use super::scenarios::seeds;
 use crate::jobs::{Job, PartUpload, StoredShard};
-use crate::node::residence::HANDOVER_NS;
+use crate::residence::HANDOVER_NS;
 
 const PREFIX: &str = "group";
 const SETS: [u16; 2] = [1, 2];

@@ -11,8 +11,9 @@ use ringfleet_proto::wire::{Answer, AnswersWriter, PROTOCOL_MAX};
 
 use super::net::{Faults, Net, SHARDS, Shape, shard_of};
 use crate::action::Action;
-use crate::node::residence::{CLOSED_MS_MAX, HANDOVER_NS, OPEN_MS_MAX};
-use crate::node::{DeviceConfig, NodeConfig, NodeProto};
+use crate::config::{DeviceConfig, NodeConfig};
+use crate::node::NodeProto;
+use crate::residence::{CLOSED_MS_MAX, HANDOVER_NS, OPEN_MS_MAX};
 
 const WALL_MS: u64 = 1_700_000_000_000;
 const PEER: LinkId = LinkId(2);

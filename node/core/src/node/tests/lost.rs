@@ -16,9 +16,11 @@ use ringfleet_runs::Queue;
 
 use super::net::{Faults, Net, Shape, shard_of};
 use crate::action::Action;
+use crate::config::{DeviceConfig, NodeConfig};
 use crate::jobs::Job;
-use crate::node::residence::{HANDOVER_NS, LOST_MS_MAX};
-use crate::node::{DeviceAccount, DeviceConfig, NodeConfig, NodeProto};
+use crate::ledger::DeviceAccount;
+use crate::node::NodeProto;
+use crate::residence::{HANDOVER_NS, LOST_MS_MAX};
 
 const WALL_MS: u64 = 1_700_000_000_000;
 const LEASE_MS: u64 = 3_000;

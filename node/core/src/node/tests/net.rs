@@ -18,7 +18,8 @@ use super::migration::Migrations;
 use super::rng::Rng;
 use super::topics::{Reader, stretched, whole};
 use crate::action::Action;
-use crate::node::{DeviceConfig, NodeConfig, NodeProto};
+use crate::config::{DeviceConfig, NodeConfig};
+use crate::node::NodeProto;
 
 pub const STEP_NS: u64 = 200_000;
 pub const SHARDS: u16 = 8;

@@ -15,7 +15,8 @@ use ringfleet_proto::wire::streams::{Response, slots};
 use super::device::Device;
 use super::net::{End, Faults, Net, fields};
 use super::scenarios::{load, seeds};
-use crate::node::{NodeConfig, NodeProto};
+use crate::config::NodeConfig;
+use crate::node::NodeProto;
 
 pub const TOPIC: u32 = 7;
 

@@ -6,7 +6,7 @@ use ringfleet_proto::now::NS_PER_MS;
 use super::net::{Faults, Net, STEP_NS, Shape, shard_of};
 use super::scenarios::{load, seeds};
 use crate::limits::TRUNK_LAG_MS_MAX;
-use crate::node::TrunkStats;
+use crate::trunks::TrunkStats;
 
 const ROOMY: Shape = Shape { slots: 256, pending: 4096, ..Shape::SMALL };
 

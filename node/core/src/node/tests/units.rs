@@ -23,8 +23,10 @@ use ringfleet_proto::wire::{
 
 use super::net::{Faults, Net, SHARDS, Shape, shard_of};
 use crate::action::Action;
+use crate::config::{DeviceConfig, NodeConfig};
+use crate::error::ProtocolError;
 use crate::limits::{HOLD_PAUSE_MS_FIRST, HOLD_STILL_MS, VIEW_WAIT_MS_MAX};
-use crate::node::{DeviceConfig, NodeConfig, NodeProto, ProtocolError};
+use crate::node::NodeProto;
 
 const WALL_MS: u64 = 1_700_000_000_000;
 const LINK: LinkId = LinkId(1);
@@ -822,7 +824,7 @@ fn a_leaving_shard_is_drained_flushed_released_and_reported_in_this_order() {
     rig.settle(at_ms(5));
     let report = Action::ReportReleased { shard: shard(), epoch: Epoch(1) };
     assert!(!rig.actions.contains(&report), "C6: a clock that is behind is not yet past the stamps given here");
-    let due_ns = at_ms(5).mono_ns + crate::node::residence::HANDOVER_NS;
+    let due_ns = at_ms(5).mono_ns + crate::residence::HANDOVER_NS;
     assert!(rig.proto.poll_timeout().is_some_and(|at_ns| at_ns <= due_ns));
     rig.proto.handle_timeout(at_ms(due_ns / NS_PER_MS));
     rig.settle(at_ms(due_ns / NS_PER_MS));

@@ -6,7 +6,7 @@ use ringfleet_proto::wire::key_texts::{Lookup, Refusal, Request, Response};
 use ringfleet_proto::wire::streams::StateRow;
 
 use super::*;
-use crate::node::ShardRows;
+use crate::scans::ShardRows;
 
 /// Two texts with one hash.
 const TWINS: [&str; 2] = ["8yn0iYCKYHlIj4-BwPqk", "GReLUrM4wMqfg9yzV3KQ"];

@@ -1,8 +1,8 @@
 //! The log of a live topic after its publisher is deleted (C11).
 
 use super::*;
-use crate::node::effects::Effects;
-use crate::node::topics::Topics;
+use crate::effects::Effects;
+use crate::topics::Topics;
 
 #[test]
 fn only_earlier_subscribers_read_what_a_deleted_set_has_published() {

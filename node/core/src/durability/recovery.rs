@@ -1,0 +1,295 @@
+//! A group's return to its checkpoint on this node (C3, C5, C6).
+//!
+//! Nothing of the abandoned timeline may reach a restored shard. Other nodes' frames name an old epoch; this node's own messages
+//! stay in frozen channels and are dropped until its old shards are gone and its devices flushed.
+
+use std::collections::BTreeMap;
+
+use ringfleet_abi::{SetId, ShardId};
+use ringfleet_control::durability::GroupEvent;
+use ringfleet_proto::durable::ShardImage;
+use ringfleet_proto::limits::{BACKOFF_MS_FIRST, FRAME_ENVELOPES_MAX};
+use ringfleet_proto::now::{NS_PER_MS, Now};
+
+use super::paused::Step;
+use super::{Context, Durable, Group, Phase};
+use crate::jobs::{Job, Replay, StoredShard};
+use crate::residence::HANDOVER_NS;
+use crate::worker_queue::{Owner, What};
+
+/// How long a device may refuse a replayed message before operators are told.
+const REFUSED_MS_MAX: u64 = 2_000;
+/// How long a recovery that has dropped an actor's message waits before it starts over.
+const RETRY_MS: u64 = 10_000;
+/// The longest that a node's timers wait for a replay. Those of other sets wait too, so a slow replay goes on beside them.
+const TIMERS_WAIT_MS_MAX: u64 = 5_000;
+/// Time for the workers to hear that timers wait, before they get the overdue ones.
+const TIMERS_NOTICE_MS: u64 = 20;
+/// What an operator can do about a device without room.
+pub(super) const NO_ROOM_REMEDY: &str =
+    "free memory there, or restart the node with a larger --arena-mib (GPU) or --actor-memory-mib (CPU)";
+
+#[derive(Debug, Default)]
+pub(super) struct Recovery {
+    id: u64,
+    /// Whether the checkpoint is of another group, whose sessions are not this cluster's.
+    pub is_foreign: bool,
+    is_loading: bool,
+    /// The images and the times of their capture, once the store has been read and until they are restored.
+    images: Option<Vec<(ShardId, ShardImage, Option<u64>)>>,
+    /// Whether restored timers could overtake the journal, and have yet to be told to wait.
+    must_hold_timers: bool,
+    /// Until when they wait at most.
+    timers_wait_ns: Option<u64>,
+    is_restoring: bool,
+    /// When every clock is past the timestamps of the abandoned timeline.
+    start_ns: u64,
+    feeds: BTreeMap<ShardId, Feed>,
+}
+
+/// A shard's replay in progress. Positions count its envelopes.
+#[derive(Debug)]
+struct Feed {
+    replay: Replay,
+    /// What the worker was given.
+    fed: u64,
+    retry_ns: u64,
+    /// The position at which the device refuses, and since when.
+    refused: Option<(u64, u64)>,
+    is_done: bool,
+}
+
+impl Durable {
+    pub(super) fn roll_back(&mut self, group: &mut Group, cx: &mut Context<'_>) {
+        group.discard_journal(cx.ledger);
+        self.unclaimed.forget(&group.view.sets);
+        let checkpoint = group.view.plan.as_ref().and_then(|plan| plan.checkpoint.as_ref());
+        group.recovery = Some(Recovery {
+            id: group.view.recovery.as_ref().map_or(0, |recovery| recovery.id),
+            is_foreign: checkpoint.is_some_and(|checkpoint| checkpoint.prefix != group.view.prefix),
+            ..Recovery::default()
+        });
+        (group.phase, group.cut, group.upload) = (Phase::Stopping(None), None, None);
+        (group.problem, group.paused_ns) = (None, None);
+    }
+
+    /// Every shard of the group has an owner. The store is read while the old shards stop.
+    pub(super) fn begin_load(&mut self, group: &mut Group) {
+        let (Some(recovery), Some(plan)) = (&mut group.recovery, &group.view.plan) else { return };
+        if !group.shards.is_empty() && !std::mem::replace(&mut recovery.is_loading, true) {
+            let (prefix, plan, shards) = (group.view.prefix.clone(), plan.clone(), group.shards.clone());
+            self.jobs.push_back(Job::Load { prefix, recovery: recovery.id, plan, shards });
+        }
+    }
+
+    /// The store has answered a [`Job::Load`]. Shards that it does not have start empty.
+    pub fn handle_loaded(&mut self, prefix: &str, id: u64, shards: Vec<StoredShard>, cx: &mut Context<'_>) {
+        let Some(Group { recovery: Some(recovery), view, .. }) = self.group_mut(prefix) else { return };
+        let Some(plan) = view.plan.as_ref().filter(|_| recovery.id == id) else { return };
+        let mut images = Vec::new();
+        for mut stored in shards {
+            let shard = stored.shard;
+            images.extend(stored.image.take().map(|image| (shard, image, stored.captured_ms)));
+            if let Some(placed) = cx.residence.placed(shard) {
+                cx.dictionaries.restore(shard, placed.epoch, std::mem::take(&mut stored.dictionary), cx.now.mono_ns);
+                let mut producers = stored.replay_producers();
+                if recovery.is_foreign {
+                    producers.drop_holders();
+                }
+                cx.producers.replace(shard, placed.epoch, producers);
+            }
+            let replay = Replay::of(stored, &plan.sets);
+            recovery.feeds.insert(shard, Feed { replay, fed: 0, retry_ns: 0, refused: None, is_done: false });
+        }
+        recovery.must_hold_timers = images.iter().any(|(_, image, _)| image.timers > 0)
+            && recovery.feeds.values().any(|feed| feed.replay.journaled > 0);
+        recovery.images = Some(images);
+    }
+
+    /// Whether the node's timers wait for a replay. Else a timeout that fell due in an outage would overtake the acknowledged message
+    /// that had come in time.
+    pub fn holds_timers(&self) -> bool {
+        self.groups.iter().any(|group| {
+            matches!(group.phase, Phase::Restoring | Phase::Replaying)
+                && group.recovery.as_ref().is_some_and(|recovery| recovery.timers_wait_ns.is_some())
+        })
+    }
+
+    pub(super) fn stop_group(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
+        // The last replies of the old shards.
+        group.discard_journal(cx.ledger);
+        let sets = &group.view.sets;
+        cx.outbound.drop_between(sets);
+        if let Phase::Stopping(Some(flush)) = &group.phase {
+            if !cx.is_flushed(flush) {
+                return None;
+            }
+            if group.shards.is_empty() {
+                group.recovery = None;
+                return Some(Phase::Running);
+            }
+            // C6: counted from here, because a slow device runs the old shards for any time after the rollback began.
+            group.recovery.as_mut()?.start_ns = cx.now.mono_ns + HANDOVER_NS;
+            group.shards.iter().for_each(|&shard| self.assign_paused(shard, cx));
+            return Some(Phase::Restoring);
+        }
+        let is_any_left = cx.residence.residents().any(|resident| sets.contains(&resident.shard.set.0))
+            || group.shards.iter().any(|&shard| (cx.is_migrating)(shard))
+            || sets.iter().any(|&set| self.is_retyping(SetId(set)));
+        if is_any_left {
+            return None;
+        }
+        let here = cx.residence.devices_here().into_iter();
+        let flush = here.map(|device| (device, cx.residence.request_flush(device, cx.effects))).collect();
+        Some(Phase::Stopping(Some(flush)))
+    }
+
+    pub(super) fn restore_group(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
+        let recovery = group.recovery.as_mut()?;
+        recovery.timers_wait_ns.take_if(|until_ns| self.has_passed(cx.now, *until_ns));
+        if !recovery.is_restoring {
+            let residence = &*cx.residence;
+            let is_ready = |shard: &ShardId| {
+                self.paused.get(shard).is_some_and(|paused| paused.step == Step::Filled)
+                    && residence.resident(*shard).is_some_and(|(_, it)| residence.has_current_routes(it.device))
+            };
+            if !(group.shards.iter().all(is_ready) && self.has_passed(cx.now, recovery.start_ns)) {
+                return None;
+            }
+            if std::mem::take(&mut recovery.must_hold_timers) {
+                recovery.timers_wait_ns = Some(cx.now.mono_ns + TIMERS_WAIT_MS_MAX * NS_PER_MS);
+                recovery.start_ns = cx.now.mono_ns + TIMERS_NOTICE_MS * NS_PER_MS;
+                return self.restore_group(group, cx);
+            }
+            for (shard, image, captured_ms) in recovery.images.take()? {
+                let Some(paused) = self.paused.get_mut(&shard) else { continue };
+                cx.ledger.node_in += u64::from(image.timers);
+                (paused.step, paused.image, paused.stored_ms) = (Step::Emptied, Some(image), captured_ms);
+            }
+            recovery.is_restoring = true;
+        }
+        self.restore_paused(group, cx).then_some(Phase::Replaying)
+    }
+
+    pub(super) fn replay(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
+        let Recovery { feeds, timers_wait_ns, .. } = group.recovery.as_mut()?;
+        timers_wait_ns.take_if(|until_ns| self.has_passed(cx.now, *until_ns));
+        let (mut is_done, mut stuck) = (true, None);
+        for &shard in &group.shards {
+            // The device was lost: another recovery follows.
+            cx.residence.resident(shard)?;
+            let mut feed = feeds.get_mut(&shard).filter(|feed| !feed.is_done);
+            if feed.as_mut().is_none_or(|feed| self.feed(shard, feed, cx)) && self.paused.contains_key(&shard) {
+                self.unpause(shard, cx);
+                group.may_invite = true;
+                cx.residence.settle_routes(cx.now, cx.outbound, cx.effects);
+            }
+            let Some(feed) = feed else { continue };
+            is_done &= feed.is_done;
+            let is_stuck = |(_, since_ns)| since_ns + REFUSED_MS_MAX * NS_PER_MS < cx.now.mono_ns;
+            stuck = stuck.or(feed.refused.is_some_and(is_stuck).then_some(shard));
+        }
+        if group.retry_ns.is_none() {
+            let problem = stuck
+                .map(|shard| format!("shard {shard} is full or overloaded and refuses its journal; {NO_ROOM_REMEDY}"));
+            self.jobs.extend(group.set_problem(problem));
+        }
+        is_done.then(|| Phase::Finishing(cx.flush_devices_of(&group.shards)))
+    }
+
+    /// Queues the next envelopes of a replay. Returns whether the messages that were in flight have been handled, so that later
+    /// messages of their senders cannot overtake them.
+    fn feed(&mut self, shard: ShardId, feed: &mut Feed, cx: &mut Context<'_>) -> bool {
+        let Some((slot, resident)) = cx.residence.resident(shard) else { return false };
+        let channel = cx.inbound.local_channel(shard, cx.now.mono_ns);
+        let (in_flight, total) = (feed.replay.in_flight as u64, feed.replay.envelopes.len() as u64);
+        let is_journal = channel.handled >= in_flight;
+        feed.refused.take_if(|(position, _)| channel.handled > *position);
+        if channel.handled == total {
+            cx.inbound.end_local_channel(channel.filter);
+            (feed.is_done, feed.replay.envelopes) = (true, ringfleet_runs::Queue::default());
+            return true;
+        }
+        if channel.accepted < feed.fed {
+            (feed.fed, feed.retry_ns) = (channel.accepted, cx.now.mono_ns + BACKOFF_MS_FIRST * NS_PER_MS);
+            feed.refused.get_or_insert((channel.accepted, cx.now.mono_ns));
+        }
+        // The journal is subject to the backpressure that its clients were.
+        let must_wait = is_journal && (resident.gate_until.is_some() || cx.flow.refuses(shard.set));
+        if must_wait || !self.has_passed(cx.now, feed.retry_ns) {
+            return is_journal;
+        }
+        let (from, until) = (feed.fed as usize, if is_journal { total } else { in_flight } as usize);
+        let queue = cx.residence.queue_mut(resident.device, resident.worker);
+        // Other senders may keep the queue full, so an idle replay does not wait for room.
+        let has_room = feed.fed == channel.handled || queue.pending() < cx.pending_worker_max / 8;
+        let end = until.min(from + if has_room { FRAME_ENVELOPES_MAX } else { 0 });
+        if end <= from {
+            return is_journal;
+        }
+        // A long message is never split.
+        let end = until.min(end + feed.replay.envelopes.following_slots(end - 1));
+        queue.extend(feed.replay.expand(from..end, shard.set));
+        let count = end - from;
+        let (source, filter) = (channel.source, channel.filter);
+        let owner = Owner { resident: slot, source, client: is_journal, filter, first_seq: feed.fed + 1 };
+        queue.book(What::Messages, owner, count as u32);
+        cx.inbound.accept(channel.filter, count as u32);
+        let count = count as u64;
+        cx.residence.add_outstanding(slot, count);
+        cx.ledger.accept(is_journal, count);
+        feed.fed += count;
+        is_journal
+    }
+
+    /// A device had no room for the target of an actor's message. Only a recovery that starts over makes that message again.
+    pub fn dropped_in_recovery(&mut self, set: SetId, now: Now) {
+        let Some(group) = self.role(set).group.map(|at| &mut self.groups[at]) else { return };
+        // Before the replay it is a message of the abandoned timeline.
+        if group.retry_ns.is_some() || matches!(group.phase, Phase::Stopping(_) | Phase::Restoring) {
+            return;
+        }
+        // A node that has reported its part cannot hold the group back.
+        let wait_ms = if group.recovery.is_some() { RETRY_MS } else { 0 };
+        (group.has_lost_messages, group.retry_ns) = (true, Some(now.mono_ns + wait_ms * NS_PER_MS));
+        let problem = format!("a device has no room for the actors of the replay, which starts over; {NO_ROOM_REMEDY}");
+        self.jobs.extend(group.set_problem(Some(problem)));
+    }
+
+    pub(super) fn retry_recovery(&mut self, group: &mut Group, now: Now) {
+        if group.retry_ns.is_some_and(|at| at != u64::MAX && self.has_passed(now, at)) {
+            group.retry_ns = Some(u64::MAX);
+            let recovery = group.view.recovery.as_ref().map_or(0, |recovery| recovery.id);
+            self.jobs.push_back(group.report(GroupEvent::MessagesLost { recovery }));
+        }
+    }
+
+    pub(super) fn finish_recovery(&mut self, group: &mut Group, cx: &mut Context<'_>) -> Option<Phase> {
+        let is_here = group.shards.iter().all(|&shard| cx.residence.resident(shard).is_some());
+        let is_flushed = matches!(&group.phase, Phase::Finishing(flush) if cx.is_flushed(flush));
+        if !(is_here && is_flushed) || group.retry_ns.is_some() {
+            return None;
+        }
+        let recovery = group.recovery.as_mut()?;
+        for (&shard, feed) in recovery.feeds.iter_mut().filter(|_| !recovery.is_foreign) {
+            let filters = &mut feed.replay.filters;
+            if !filters.is_empty() && !cx.inbound.import(shard, filters, cx.now.mono_ns) {
+                let problem = "the node tracks too many sessions to take those of the checkpoint".to_owned();
+                self.jobs.extend(group.set_problem(Some(problem)));
+                return None;
+            }
+            filters.clear();
+        }
+        let event = GroupEvent::Recovered {
+            recovery: recovery.id,
+            shards: group.shards.len() as u32,
+            replayed: recovery.feeds.values().map(|feed| feed.replay.journaled).sum(),
+            time_ms: cx.now.wall_ms,
+        };
+        self.jobs.extend(group.set_problem(None));
+        self.jobs.push_back(group.report(event));
+        group.recovery = None;
+        cx.replier.sessions().into_iter().for_each(|session| self.offer_unclaimed(session, cx));
+        Some(Phase::Running)
+    }
+}

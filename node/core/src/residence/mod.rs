@@ -1,0 +1,338 @@
+//! Shard residence: which shards live on which worker of this node, and the routes that lead to them (C1, C2, C8).
+//!
+//! [`Residence`] reconciles the devices with the coordinator's view:
+//!
+//! ```text
+//!   view: mine, set known     Assign --Assigned--> Live --`detours`--> Route(worker), RouteCommit
+//!   view: mine, set new       Assign --Assigned--> Opening --all Assigned--> Route(every shard), RouteCommit(v) --RouteFlushed(v)--> Live
+//!   view: Releasing           Live --Route(egress), RouteCommit(v)--> Flushing --RouteFlushed(v)--> Draining
+//!                             Draining --worker done with all of it--> Release --Released--> gone; `leaving` reports
+//!   view: not mine            the same, but queued messages go back to their senders (Moved), and nothing is reported
+//! ```
+//!
+//! **A new set opens when the device has adopted its routes.** Until then its shards answer `Busy`, because the device would dead-letter
+//! what they send. All sets that are new to a device get their routes together, because they may send to each other. That is when
+//! no assignment is under way on the device, or when messages for its other sets have waited for those routes (`new_sets`).
+//!
+//! **Routes are flushed before a release.** A worker sends under the old route table until it adopts the new one, and `RouteFlushed`
+//! says that all such messages have been consumed. The agent's queue is drained next. So a released shard has handled everything that
+//! was accepted for it, and its duplicate filters can be dropped.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | `sets` | The sets and placement of the view |
+//! | `shards` | The life cycle above, and the pauses that migration and durability ask for |
+//! | `routes` | The devices' versioned route tables |
+//! | `new_sets` | How a device's ingress waits for the routes of new sets (C3) |
+//! | `detours` | How a direct route opens without reordering messages (C3) |
+//! | `returns` | The routes while a device returns what is in its rings (C3) |
+//! | `leaving` | When a release may be reported (C3, C6) |
+//! | `members` | Devices that are lost and come back |
+//! | `queues` | The workers' ingress queues, and the gates of shards |
+
+mod detours;
+mod leaving;
+mod members;
+mod new_sets;
+mod queues;
+mod returns;
+mod routes;
+mod sets;
+mod shards;
+
+use std::collections::BTreeMap;
+
+use ringfleet_abi::{
+    Control, DeviceIndex, Envelope, Epoch, RouteTarget, SetId, ShardId, ShardIndex, TransferError, WorkerIndex,
+};
+use ringfleet_control::view::{ShardState, ShardView};
+use ringfleet_proto::map::IdMap;
+use ringfleet_proto::table::ShardTable;
+
+use self::detours::Detours;
+pub(crate) use self::leaving::HANDOVER_NS;
+use self::leaving::Leaving;
+#[cfg(test)]
+pub(crate) use self::leaving::{CLOSED_MS_MAX, LOST_MS_MAX, OPEN_MS_MAX};
+use self::members::Member;
+use self::new_sets::Wait;
+use self::returns::Return;
+pub(crate) use self::sets::{SetEntry, keeps_state, shard_of};
+use crate::action::Action;
+use crate::config::{DeviceConfig, NodeConfig};
+use crate::effects::Effects;
+use crate::ledger::DeviceAccount;
+use crate::worker_queue::WorkerQueue;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    /// The device has been told.
+    Assigning,
+    /// It is resident; the routes of its set, new to the device, are being adopted.
+    Opening {
+        /// The route table that has them; 0: not told yet.
+        version: u64,
+    },
+    /// It takes messages.
+    Live,
+    /// A migration controls it, and it takes no messages.
+    Paused,
+    /// The device's workers adopt routes that lead away from it.
+    Flushing {
+        /// The route table.
+        version: u64,
+    },
+    /// What was accepted for it is being handled.
+    Draining,
+    /// The device has been told to drop it.
+    Releasing,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Resident {
+    pub shard: ShardId,
+    pub device: DeviceIndex,
+    /// Which of the node's members has its worker.
+    pub member: usize,
+    pub worker: WorkerIndex,
+    pub epoch: Epoch,
+    /// The epoch that its device knows it by; see `Residence::next_device_epoch`.
+    pub device_epoch: Epoch,
+    pub state: State,
+    /// Messages accepted for it and gate markers that its worker is not done with, and channels that are attached to trunks.
+    pub outstanding: u64,
+    /// Messages of clients are refused until the worker's ingress is done to this position and a marker has been pushed.
+    pub gate_until: Option<u64>,
+    /// Whether its device routes it to its worker.
+    pub routed: bool,
+    /// Whether an image has brought timers. They may be those of earlier code.
+    pub was_given_timers: bool,
+    /// Whether the coordinator waits for the release.
+    pub report: bool,
+}
+
+/// What the view says of a shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Placed {
+    pub node: u32,
+    pub incarnation: u64,
+    pub epoch: Epoch,
+    /// What coordinators call its device.
+    pub member: usize,
+    /// Of that member.
+    pub worker: u16,
+    pub resident: bool,
+    pub releasing: bool,
+}
+
+impl Placed {
+    fn of(shard: &ShardView) -> Self {
+        Self {
+            node: shard.node,
+            incarnation: shard.incarnation,
+            epoch: shard.epoch(),
+            member: shard.device.into(),
+            worker: shard.worker,
+            resident: shard.state == ShardState::Resident,
+            releasing: shard.state == ShardState::Releasing,
+        }
+    }
+}
+
+/// One device: its queues and what it has been told.
+#[derive(Debug)]
+struct DevicePort {
+    config: DeviceConfig,
+    /// Whether it is here. If not, it was lost as a whole.
+    here: bool,
+    /// What it was given and has given.
+    account: DeviceAccount,
+    workers: Vec<WorkerQueue>,
+    routes: ShardTable<RouteTarget>,
+    /// Sets whose routes it has not been told yet.
+    new_sets: Vec<SetId>,
+    /// Sets whose routes it has been told and has not flushed, with the route version.
+    unflushed_sets: Vec<(SetId, u64)>,
+    wait: Wait,
+    /// Assignments under way.
+    assigning: u32,
+    /// Shards whose set's routes are being adopted.
+    opening: u32,
+    /// Version of its route table.
+    version: u64,
+    /// The version of which it has said that it is flushed.
+    flushed: u64,
+    /// The last version that added a set or paused a shard. No migrated shard starts before it is flushed.
+    barrier: u64,
+    /// Whether routes were told since the last commit.
+    routes_changed: bool,
+    /// Whether a shard leaves or ingress waits: the commit does not wait for assignments.
+    urgent: bool,
+    /// Shards that its workers do not reach directly.
+    detours: Detours,
+    returning: Return,
+    /// The version that it had flushed when somebody began to wait for a later one, and when that was.
+    awaited_flush: Option<(u64, u64)>,
+    /// Where the next turn of `poll_ingress` begins.
+    turn: usize,
+    /// The first slots of a message whose others are in the next batch of egress.
+    partial: Vec<Envelope>,
+}
+
+impl DevicePort {
+    /// Of a device that knows nothing yet.
+    fn new(config: &DeviceConfig) -> Self {
+        Self {
+            config: *config,
+            here: true,
+            account: DeviceAccount::default(),
+            workers: (0..config.workers).map(|_| WorkerQueue::new(config.ingress_capacity)).collect(),
+            routes: ShardTable::default(),
+            new_sets: Vec::new(),
+            unflushed_sets: Vec::new(),
+            wait: Wait::None,
+            assigning: 0,
+            opening: 0,
+            version: 0,
+            flushed: 0,
+            barrier: 0,
+            routes_changed: false,
+            urgent: false,
+            detours: Detours::default(),
+            returning: Return::Off,
+            awaited_flush: None,
+            turn: 0,
+            partial: Vec::new(),
+        }
+    }
+
+    /// Whether it has been told of a set.
+    fn knows(&self, set: SetId) -> bool {
+        self.routes.of(ShardId::new(set, ShardIndex(0))).is_some()
+    }
+}
+
+/// The shards of one node, and the devices that hold them.
+#[derive(Debug)]
+pub(crate) struct Residence {
+    incarnation: u64,
+    /// Names of the actor types, by their index in the devices' type table.
+    types: Vec<String>,
+    actors_per_shard: u32,
+    /// Of each CPU device.
+    actor_bytes: Option<u64>,
+    /// `spec.expire_after` in milliseconds, by set.
+    expiring: IdMap<u16, u64>,
+    /// By set, unless it is the default.
+    borders: IdMap<u16, ringfleet_abi::Border>,
+    /// The ticket of the table in each slot of a set.
+    tables: BTreeMap<(SetId, u16), u64>,
+
+    /// The index of the newest view.
+    view_index: u64,
+    /// The index of the newest view that is fully in effect.
+    applied_index: u64,
+    sets: Vec<Option<SetEntry>>,
+    placement: ShardTable<Placed>,
+
+    /// A shard's slot in `residents`, plus one; 0 if it is not here.
+    resident_of: ShardTable<u32>,
+    residents: Vec<Option<Resident>>,
+    residents_free: Vec<u32>,
+    /// Shards whose gate for clients is closed.
+    gated: Vec<u32>,
+    /// Whether a shard has stopped taking messages since [`Residence::take_stopped`].
+    has_stopped: bool,
+    /// The last epoch given to a device, for each shard that a migration has assigned here.
+    device_epochs: IdMap<ShardId, Epoch>,
+
+    devices: Vec<DevicePort>,
+    /// The members of all devices, by the index that coordinators know them by.
+    members: Vec<Member>,
+
+    /// Released shards whose release has not been reported; at most one entry per release under way.
+    leaving: Vec<Leaving>,
+    /// Until then, frames of channels that broke for a lost device may still be accepted, so no loss or release is reported.
+    quiet_ns: u64,
+}
+
+impl Residence {
+    pub fn new(config: &NodeConfig) -> Self {
+        Self {
+            incarnation: config.incarnation.0,
+            types: config.types.clone(),
+            actors_per_shard: config.actors_per_shard,
+            actor_bytes: None,
+            expiring: IdMap::default(),
+            borders: IdMap::default(),
+            tables: BTreeMap::new(),
+            view_index: 0,
+            applied_index: 0,
+            sets: Vec::new(),
+            placement: ShardTable::default(),
+            resident_of: ShardTable::default(),
+            residents: Vec::new(),
+            residents_free: Vec::new(),
+            gated: Vec::new(),
+            has_stopped: false,
+            device_epochs: IdMap::default(),
+            devices: config.devices.iter().map(DevicePort::new).collect(),
+            members: Member::all_of(&config.devices),
+            leaving: Vec::new(),
+            quiet_ns: 0,
+        }
+    }
+
+    pub fn incarnation(&self) -> u64 {
+        self.incarnation
+    }
+
+    pub fn actors_per_shard(&self) -> u32 {
+        self.actors_per_shard
+    }
+
+    /// A resident shard, with its slot.
+    #[inline]
+    pub fn resident(&self, shard: ShardId) -> Option<(u32, Resident)> {
+        let slot = self.resident_of.of(shard)?.checked_sub(1)?;
+        Some((slot, self.residents[slot as usize]?))
+    }
+
+    #[inline]
+    pub fn at(&self, slot: u32) -> Option<Resident> {
+        *self.residents.get(slot as usize)?
+    }
+
+    /// Whether a shard has paused or begun to leave since the last call.
+    #[inline]
+    pub fn take_stopped(&mut self) -> bool {
+        std::mem::take(&mut self.has_stopped)
+    }
+
+    /// The resident shards in any state, by slot.
+    pub fn residents(&self) -> impl Iterator<Item = &Resident> {
+        self.residents.iter().flatten()
+    }
+
+    pub fn resident_count(&self) -> usize {
+        self.residents.len() - self.residents_free.len()
+    }
+
+    /// Sends a control to a device, unless the device is lost.
+    pub fn submit(&self, device: DeviceIndex, control: Control, effects: &mut Effects) {
+        if self.devices[usize::from(device.0)].here {
+            effects.push(Action::Device { device, control });
+        }
+    }
+}
+
+/// Says why a device refused to capture or restore an image.
+pub(crate) fn explain(error: TransferError) -> &'static str {
+    match error {
+        TransferError::NoRoom => "no room for its actors or timers",
+        TransferError::Mismatch => "its state has another layout there",
+        TransferError::Damaged => "its image is corrupt",
+        TransferError::StampAhead => "its timestamps are too far ahead of that node's clock",
+        other => other.name(),
+    }
+}

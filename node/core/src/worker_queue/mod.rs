@@ -1,0 +1,398 @@
+//! The ingress queue of one worker: accepted messages in order, until the worker has finished them (C3, C9).
+//!
+//! ```text
+//!   runs:     | done: popped | pushed: in the device | pending: here |
+//!   position:        done_total              pushed_total      accepted_total
+//! ```
+//! A worker finishes its ingress in order, so its single counter is a cumulative acknowledgement for all channels. A run is a stretch of
+//! one channel. A message that the agent dead-letters is queued as a run without positions, so it is not acknowledged before earlier ones.
+
+mod rows;
+mod skip;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use ringfleet_abi::{DeadReason, Envelope};
+use ringfleet_runs::{Part, Queue, Run};
+
+pub(crate) use self::skip::Watch;
+use crate::inbound::FilterId;
+use crate::limits::{PENDING_PERIOD_NS, PENDING_STRETCH_MAX};
+use crate::telemetry::QueueTimer;
+
+/// What a run is made of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum What {
+    /// Messages for the worker.
+    Messages,
+    /// Messages that are dead-lettered by the agent; they have sequences but no positions.
+    Dead(DeadReason),
+    /// Records of a producer that their shard has applied before. They have no positions either.
+    Repeats,
+    /// The marker that opens the gate of a shard; it has a position but no sequence.
+    Marker,
+    /// Messages of a trunk, from its block with this number. They have positions, and no channel or shard of their own.
+    Rows { trunk: u32, block: u32 },
+}
+
+/// The channel that a run belongs to, and the run's place in it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Owner {
+    /// The slot of the shard in the residence.
+    pub resident: u32,
+    /// The slot of the sender among the sources.
+    pub source: u32,
+    pub client: bool,
+    pub filter: FilterId,
+    pub first_seq: u64,
+}
+
+impl Owner {
+    /// For the rows of a trunk, which belong to no single channel.
+    pub const NONE: Self =
+        Self { resident: u32::MAX, source: u32::MAX, client: false, filter: FilterId::NONE, first_seq: 0 };
+}
+
+/// Consecutive sequences of one channel, or a marker.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QueuedRun {
+    pub what: What,
+    /// Slot of the residence.
+    pub resident: u32,
+    /// Slot of the source.
+    pub source: u32,
+    pub client: bool,
+    pub filter: FilterId,
+    pub first_seq: u64,
+    pub count: u32,
+    /// Ingress position of the first envelope.
+    start: u64,
+}
+
+impl QueuedRun {
+    pub fn positions(&self) -> u64 {
+        if matches!(self.what, What::Dead(_) | What::Repeats) { 0 } else { u64::from(self.count) }
+    }
+
+    fn end(&self) -> u64 {
+        self.start + self.positions()
+    }
+
+    /// Its first `count` sequences.
+    fn head(&self, count: u64) -> QueuedRun {
+        QueuedRun { count: count as u32, ..*self }
+    }
+
+    /// What is left behind its first `count` sequences.
+    fn tail(&self, count: u64) -> QueuedRun {
+        QueuedRun {
+            count: self.count - count as u32,
+            first_seq: self.first_seq + count,
+            start: self.start + count,
+            ..*self
+        }
+    }
+}
+
+/// What a worker has finished in the current period and in the one before it.
+#[derive(Debug, Default)]
+struct Pace {
+    period: u64,
+    current: u64,
+    previous: u64,
+}
+
+impl Pace {
+    fn add(&mut self, now_ns: u64, count: u64) {
+        let period = now_ns / PENDING_PERIOD_NS;
+        if period != self.period {
+            *self = Self { period, current: 0, previous: if period == self.period + 1 { self.current } else { 0 } };
+        }
+        self.current += count;
+    }
+
+    fn recent(&self, now_ns: u64) -> u64 {
+        match (now_ns / PENDING_PERIOD_NS).saturating_sub(self.period) {
+            0 => self.current.max(self.previous),
+            1 => self.current,
+            _ => 0,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct WorkerQueue {
+    /// How many shards live on the worker.
+    pub shards: u32,
+    /// Messages that it is done with and has not refused.
+    pub messages_done: u64,
+    pub timer: QueueTimer,
+    /// Set while a move, a checkpoint or a deletion may be waiting for this worker.
+    pub watch: Option<Watch>,
+    capacity: u64,
+    /// A copy of what the device has been given and is not done with, so that it may skip that.
+    given: Queue,
+    /// The device was told to skip up to this position. It gets nothing more until it is there.
+    skip_until: Option<u64>,
+    pending: Queue,
+    runs: VecDeque<QueuedRun>,
+    pushed_total: u64,
+    done_total: u64,
+    /// Position up to which somebody waits for the worker to be done.
+    awaited: u64,
+    /// Positions of client messages that the worker has rejected as malformed, until they are booked out.
+    rejected: BTreeSet<u64>,
+    pace: Pace,
+}
+
+impl WorkerQueue {
+    pub fn new(capacity: u32) -> Self {
+        Self {
+            shards: 0,
+            messages_done: 0,
+            timer: QueueTimer::default(),
+            watch: None,
+            capacity: u64::from(capacity),
+            given: Queue::default(),
+            skip_until: None,
+            pending: Queue::default(),
+            runs: VecDeque::new(),
+            pushed_total: 0,
+            done_total: 0,
+            awaited: 0,
+            rejected: BTreeSet::new(),
+            pace: Pace::default(),
+        }
+    }
+
+    /// The largest bulk message that the worker's ring holds. Messages enter it whole.
+    pub fn bulk_bytes_max(&self) -> usize {
+        (self.capacity as usize).saturating_sub(1) * ringfleet_abi::limits::PAYLOAD_BYTES_MAX
+    }
+
+    /// Envelopes that wait here.
+    pub fn pending(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Those that wait here behind the first `skip`.
+    pub fn pending_from(&self, skip: usize) -> impl Iterator<Item = Part<'_>> {
+        self.pending.parts(skip..self.pending.len())
+    }
+
+    /// Those that wait here behind the first `skip` are a producer's records.
+    pub fn flag_records(&mut self, skip: usize) {
+        self.pending.flag_records(skip);
+    }
+
+    /// Copies the runs that wait here out of their frames.
+    pub fn release_buffers(&mut self) {
+        self.given.detach();
+        self.pending.detach();
+    }
+
+    /// Envelopes that wait here or in the device.
+    pub fn depth(&self) -> u64 {
+        if self.runs.is_empty() { 0 } else { self.accepted_total() - self.done_total }
+    }
+
+    pub fn done_total(&self) -> u64 {
+        self.done_total
+    }
+
+    /// Position behind everything that the device has been given.
+    pub fn pushed_total(&self) -> u64 {
+        self.pushed_total
+    }
+
+    /// Position behind everything that was accepted.
+    pub fn accepted_total(&self) -> u64 {
+        self.pushed_total + self.pending.len() as u64
+    }
+
+    /// Somebody waits until the worker is done with everything that was accepted so far.
+    pub fn await_accepted(&mut self) {
+        self.awaited = self.accepted_total();
+    }
+
+    /// Whether it is not done with that yet.
+    pub fn is_awaited(&self) -> bool {
+        // Some of what was accepted may have been given back.
+        self.done_total < self.awaited.min(self.accepted_total())
+    }
+
+    #[inline]
+    pub fn push(&mut self, envelope: Envelope) {
+        self.pending.push(&envelope);
+    }
+
+    #[inline]
+    pub fn push_run(&mut self, run: Run) {
+        self.pending.push_run(run);
+    }
+
+    pub fn push_part(&mut self, part: Part<'_>) {
+        self.pending.push_part(part);
+    }
+
+    #[inline]
+    pub fn extend(&mut self, envelopes: impl Iterator<Item = Envelope>) {
+        self.pending.extend(envelopes);
+    }
+
+    /// Books the envelopes pushed last (`count`; none for a dead run) as a run.
+    pub fn book(&mut self, what: What, owner: Owner, count: u32) {
+        let Owner { resident, source, client, filter, first_seq } = owner;
+        let mut run = QueuedRun { what, resident, source, client, filter, first_seq, count, start: 0 };
+        run.start = self.accepted_total() - run.positions();
+        if let Some(last) = self.runs.back_mut()
+            && last.what == what
+            && what != What::Marker
+            && last.filter == filter
+            && last.end() == run.start
+            && last.first_seq + u64::from(last.count) == first_seq
+            && last.count < u32::MAX / 2
+        {
+            last.count += count;
+            return;
+        }
+        self.runs.push_back(run);
+    }
+
+    /// Books the marker pushed last.
+    pub fn book_marker(&mut self, resident: u32) {
+        let start = self.accepted_total() - 1;
+        self.runs.push_back(QueuedRun {
+            what: What::Marker,
+            resident,
+            source: u32::MAX,
+            client: false,
+            filter: FilterId::NONE,
+            first_seq: 0,
+            count: 1,
+            start,
+        });
+    }
+
+    /// Hands out up to `room` envelopes for the device, no more than its ring takes. It ends between two messages: beyond `room` if the ring
+    /// has space for that.
+    pub fn take(&mut self, into: &mut Queue, room: usize) -> usize {
+        if self.skip_until.is_some() {
+            return 0;
+        }
+        let free = self.capacity.saturating_sub(self.pushed_total - self.done_total) as usize;
+        let mut count = free.min(room).min(self.pending.len());
+        if let Some(last) = count.checked_sub(1) {
+            count += self.pending.following_slots(last);
+            if count > free {
+                count = (0..last).rfind(|&at| self.pending.following_slots(at) == 0).map_or(0, |at| at + 1);
+            }
+        }
+        self.pending.parts(0..count).for_each(|part| self.given.push_part(part));
+        self.pending.move_front(count, into);
+        self.pushed_total += count as u64;
+        count
+    }
+
+    /// The worker's counter. Refused if it goes back or runs ahead of what the device was given.
+    pub fn set_done(&mut self, now_ns: u64, done_total: u64) {
+        assert!(
+            done_total >= self.done_total && done_total <= self.pushed_total,
+            "C7: a worker is done with {done_total} envelopes, after {} of {} given",
+            self.done_total,
+            self.pushed_total
+        );
+        // What was skipped is pending again.
+        let finished = self.given.len().min((done_total - self.done_total) as usize);
+        self.given.drop_front(finished);
+        self.pace.add(now_ns, finished as u64);
+        self.done_total = done_total;
+    }
+
+    /// How many messages may be pending: `least`, or more if the worker is fast.
+    pub fn pending_max(&self, now_ns: u64, least: usize) -> usize {
+        (self.pace.recent(now_ns) as usize).clamp(least, least.saturating_mul(PENDING_STRETCH_MAX))
+    }
+
+    /// The next run, or piece of one, that is done.
+    pub fn pop_done(&mut self) -> Option<QueuedRun> {
+        let front = self.runs.front_mut()?;
+        if front.end() <= self.done_total {
+            return self.runs.pop_front();
+        }
+        let count = self.done_total.checked_sub(front.start).filter(|&count| count > 0)?;
+        let done = front.head(count);
+        *front = front.tail(count);
+        Some(done)
+    }
+
+    /// The worker has dead-lettered the slot at this position, as malformed or as part of a record without room.
+    pub fn note_rejected(&mut self, position: u64) {
+        if (self.done_total..self.pushed_total).contains(&position) {
+            self.rejected.insert(position);
+        }
+    }
+
+    /// How many messages of a finished run were rejected behind its first `counted`. A guard rejects a message even behind a
+    /// refusal, so those have ended although their sender takes them back (C7).
+    pub fn take_rejected(&mut self, run: &QueuedRun, counted: u64) -> u64 {
+        let mut behind = 0;
+        while let Some(position) = self.rejected.first().copied().filter(|position| *position < run.end()) {
+            self.rejected.pop_first();
+            behind += u64::from(position >= run.start + counted);
+        }
+        behind
+    }
+
+    /// The run that holds a position that the device has been given, and the sequence there.
+    pub fn at(&self, position: u64) -> Option<(QueuedRun, u64)> {
+        if position < self.done_total || position >= self.pushed_total {
+            return None;
+        }
+        let after = self.runs.partition_point(|run| run.start <= position);
+        // Dead runs have no positions: step back over those that begin where the wanted run does.
+        let run = self.runs.range(..after).rev().find(|run| run.what != What::Marker && run.end() > position)?;
+        (run.start <= position).then(|| (*run, run.first_seq + (position - run.start)))
+    }
+
+    /// Takes out everything: no worker will be done with it any more.
+    pub fn give_up(&mut self) -> VecDeque<QueuedRun> {
+        (self.given, self.pending) = Default::default();
+        self.timer.truncate(self.done_total);
+        std::mem::take(&mut self.runs)
+    }
+
+    /// Takes out what has not been given to the device and `wanted` selects; gives out each run with its sequences.
+    pub fn withdraw(&mut self, wanted: impl Fn(&QueuedRun) -> bool) -> Vec<QueuedRun> {
+        let mut out = Vec::new();
+        let mut kept_runs = VecDeque::with_capacity(self.runs.len());
+        let mut kept = Queue::default();
+        let mut next = self.pushed_total;
+        for run in std::mem::take(&mut self.runs) {
+            let pushed = self.pushed_total.saturating_sub(run.start).min(run.positions());
+            let in_device = run.positions() == 0 && run.start < self.pushed_total;
+            if (pushed > 0 && pushed == run.positions()) || in_device {
+                kept_runs.push_back(run);
+                continue;
+            }
+            let mut rest = run;
+            if pushed > 0 {
+                kept_runs.push_back(run.head(pushed));
+                rest = run.tail(pushed);
+            }
+            if wanted(&rest) {
+                self.pending.drop_front(rest.positions() as usize);
+                out.push(rest);
+            } else {
+                self.pending.move_front(rest.positions() as usize, &mut kept);
+                rest.start = next;
+                next += rest.positions();
+                kept_runs.push_back(rest);
+            }
+        }
+        self.runs = kept_runs;
+        self.pending = kept;
+        self.timer.truncate(next);
+        out
+    }
+}
