@@ -17,7 +17,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::usage::{self, Reporter};
 use crate::{
-    agent::{Agent, AgentParts, Ended, Seat, device_index},
+    agent::{Agent, AgentParts, DeviceSlot, Ended, device_index},
     config::{NodeConfig, NodeOptions, StoreOptions},
     coordinators::Coordinators,
     devices::{Devices, Handle, StartedDevice},
@@ -530,7 +530,7 @@ impl Node {
         let (dialler, link_events) =
             Links::with_striping(&self.env, self.endpoint.clone(), links_config, self.striping);
         let (returns, losses) = keeper::channel(started.len(), &notify);
-        let (seats, protos) = self.start_pumps(started, &notify).map_err(NodeError::Thread)?;
+        let (slots, protos) = self.start_pumps(started, &notify).map_err(NodeError::Thread)?;
         let mut proto = NodeProto::new(
             Now::new(self.env.monotonic_ns(), self.env.wall_ms()),
             self.proto_config(&membership, protos),
@@ -565,7 +565,8 @@ impl Node {
         });
         let (env, shared) = (self.env.clone(), self.shared.clone());
         let links = dialler.clone();
-        let parts = AgentParts { env, proto, dialler, link_events, seats, returns, membership, notify, shared };
+        let parts =
+            AgentParts { env, proto, dialler, link_events, devices: slots, returns, membership, notify, shared };
         Ok((Agent::new(parts).with_types(self.types.clone()).with_store(self.store.clone()), losses, links))
     }
 
@@ -606,10 +607,10 @@ impl Node {
         &self,
         started: Vec<StartedDevice>,
         notify: &Arc<Notify>,
-    ) -> std::io::Result<(Vec<Seat>, Vec<ProtoDevice>)> {
-        let (places, mut seats, mut protos, mut group) = (self.devices.places(), Vec::new(), Vec::new(), Vec::new());
+    ) -> std::io::Result<(Vec<DeviceSlot>, Vec<ProtoDevice>)> {
+        let (places, mut slots, mut protos, mut group) = (self.devices.places(), Vec::new(), Vec::new(), Vec::new());
         for (at, started) in started.into_iter().enumerate() {
-            let (index, members) = (device_index(seats.len()), started.group.map_or(1, |place| place.members));
+            let (index, members) = (device_index(slots.len()), started.group.map_or(1, |place| place.members));
             let pump = match started.device {
                 None => None,
                 Some(Handle::Whole(device)) => Some(Pump::start(&self.env, index, device, notify.clone())?),
@@ -624,10 +625,10 @@ impl Node {
             let first = at + 1 - usize::from(members);
             // A group as a whole is a part of this process: it ends by a bug only.
             let may_be_lost = started.may_be_lost && members == 1;
-            seats.push(Seat::new(device_index(first), places[first..=at].to_vec(), may_be_lost, pump));
+            slots.push(DeviceSlot::new(device_index(first), places[first..=at].to_vec(), may_be_lost, pump));
             protos.push(ProtoDevice { workers: started.proto.workers * members, members, ..started.proto });
         }
-        Ok((seats, protos))
+        Ok((slots, protos))
     }
 
     fn proto_config(&self, membership: &Membership, devices: Vec<ProtoDevice>) -> ProtoConfig {

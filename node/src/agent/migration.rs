@@ -1,4 +1,4 @@
-//! The agent's part of migration: it passes images between devices and the protocol, and reports to the coordinator.
+//! The agent's part of migration: it passes images between devices and the protocol.
 
 use std::sync::atomic::Ordering;
 
@@ -10,7 +10,6 @@ use ringfleet_node_core::RestoreTimers;
 use ringfleet_proto::durable::ShardImage;
 
 use super::Agent;
-use crate::membership::Request;
 use crate::pump::Pump;
 
 /// Takes the image that a status refers to away from the device, and gives a captured one to the protocol.
@@ -47,7 +46,7 @@ impl Agent {
         image: ShardImage,
         timers: RestoreTimers,
     ) {
-        let Some(pump) = &self.seats[usize::from(device.0)].pump else { return };
+        let Some(pump) = self.devices.pump(device) else { return };
         let image = Image::from_shared(image.bytes);
         let image = self.converted(shard.set, &image).unwrap_or(image).with_timer_delays(|delay_ms| match timers {
             RestoreTimers::Parked => TIMER_DELAY_MS_MAX,
@@ -62,20 +61,6 @@ impl Agent {
     pub(super) fn pace_migrations(&mut self) {
         if self.shared.stopping.load(Ordering::Relaxed) {
             self.proto.hurry_migrations();
-        }
-    }
-
-    /// Reports that do not fit into the queue wait for the next turn.
-    pub(super) fn report_migrations(&mut self) {
-        if !self.migration_reports.is_empty()
-            && let Ok(permit) = self.membership.requests.try_reserve()
-        {
-            permit.send(Request::Migrations(std::mem::take(&mut self.migration_reports)));
-        }
-        if !self.shards_failed.is_empty()
-            && let Ok(permit) = self.membership.requests.try_reserve()
-        {
-            permit.send(Request::ShardsFailed(std::mem::take(&mut self.shards_failed)));
         }
     }
 }

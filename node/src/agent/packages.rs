@@ -6,8 +6,7 @@ impl Agent {
     /// Returns whether the protocol may have an action now.
     pub(super) fn turn_packages(&mut self) -> bool {
         let Some(view) = self.view.as_deref().filter(|_| self.packages.is_busy()) else { return false };
-        let pumps = self.seats.iter().filter_map(|seat| seat.pump.as_ref());
-        let mut progress = self.packages.turn(pumps, view, &mut self.proto);
+        let mut progress = self.packages.turn(self.devices.pumps(), view, &mut self.proto);
         let mut waiting = self.packages.changing_sets(view);
         waiting.retain(|&set| self.proto.open_retyped(set, false));
         if progress || !waiting.is_empty() {

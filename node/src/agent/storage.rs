@@ -20,13 +20,13 @@ impl Agent {
         self
     }
 
-    /// What serves uploads of tables while this incarnation lasts.
+    /// The service for uploads of tables while this incarnation lasts.
     pub(crate) fn uploads(&self) -> Uploads {
         let (view, requests) = (self.membership.view.clone(), self.membership.requests.clone());
         Uploads { stores: self.storage.as_ref().map(Storage::stores), view, requests }
     }
 
-    /// What serves reads of durable topics and of spans while this incarnation lasts.
+    /// The service for reads of durable topics and of spans while this incarnation lasts.
     pub(crate) fn topic_reads(&mut self, cluster: &str) -> TopicReads {
         let stores = self.storage.as_ref().map(|storage| storage.stores().1);
         let spans = self.spans.serve(cluster, self.types.clone(), self.uploads(), self.notify.clone());

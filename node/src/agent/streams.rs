@@ -11,7 +11,7 @@ use ringfleet_proto::wire::streams::StateRow;
 use super::Agent;
 use crate::pump::Pump;
 
-/// How long a drained node waits for subscribers to fetch its last messages. What is left becomes a gap.
+/// How long a drained node waits for subscribers to fetch its last messages. Messages that are left become a gap.
 const LINGER: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]

@@ -1,9 +1,11 @@
-//! Hands the protocol each part of the [`Supplement`](ringfleet_proto::control::Supplement) that has changed.
+//! Hands the protocol each part of the [`Supplement`] that has changed.
 
-use super::Agent;
+use ringfleet_node_core::NodeProto;
+use ringfleet_proto::control::Supplement;
+
 use crate::storage::Storage;
 
-/// What the protocol was told last.
+/// The parts of the supplement that the protocol was given last.
 #[derive(Default)]
 pub(super) struct Followed {
     topics_version: u64,
@@ -11,27 +13,25 @@ pub(super) struct Followed {
     expiring: Vec<(u16, u64)>,
 }
 
-impl Agent {
-    /// Call it before the protocol gets a lease.
-    pub(super) fn follow_expiry(&mut self) {
-        let supplement = self.membership.supplement.borrow().clone();
-        if self.followed.expiring != supplement.expiring {
-            self.followed.expiring.clone_from(&supplement.expiring);
-            self.proto.handle_expiring(&supplement.expiring);
+impl Followed {
+    /// Passes on the sets whose idle actors expire. Call it before the protocol gets a lease.
+    pub fn before_lease(&mut self, supplement: &Supplement, proto: &mut NodeProto) {
+        if self.expiring != supplement.expiring {
+            self.expiring.clone_from(&supplement.expiring);
+            proto.handle_expiring(&supplement.expiring);
         }
     }
 
-    /// Call it before the protocol gets a view.
-    pub(super) fn follow_supplement(&mut self) {
-        let supplement = self.membership.supplement.borrow().clone();
-        if self.followed.topics_version != supplement.topics.version {
-            self.followed.topics_version = supplement.topics.version;
-            self.proto.handle_topics(&supplement.topics.topics);
-            self.storage.iter().for_each(Storage::note_topics);
+    /// Passes on the durable topics and the tenants' borders. Call it before the protocol gets a view.
+    pub fn before_view(&mut self, supplement: &Supplement, proto: &mut NodeProto, storage: Option<&Storage>) {
+        if self.topics_version != supplement.topics.version {
+            self.topics_version = supplement.topics.version;
+            proto.handle_topics(&supplement.topics.topics);
+            storage.into_iter().for_each(Storage::note_topics);
         }
-        if self.followed.borders_version != supplement.borders.version {
-            self.followed.borders_version = supplement.borders.version;
-            self.proto.handle_borders(&supplement.borders.sets);
+        if self.borders_version != supplement.borders.version {
+            self.borders_version = supplement.borders.version;
+            proto.handle_borders(&supplement.borders.sets);
         }
     }
 }
