@@ -10,70 +10,70 @@ use ringfleet_proto::peer::{CloseReason, Lane, LinkId};
 pub enum Action {
     /// Write one frame. Frames of one lane are written in order; give the buffer back with [`crate::NodeProto::recycle`].
     Send {
-        /// Over which link.
+        /// The link to send over.
         link: LinkId,
-        /// On which of its streams.
+        /// The stream of that link.
         lane: Lane,
         /// The frame, without a length prefix.
         frame: Vec<u8>,
     },
     /// Open a data connection; report [`crate::NodeProto::link_up`] or [`crate::NodeProto::connect_failed`].
     Connect {
-        /// To which node.
+        /// The node to connect to.
         node: NodeId,
-        /// Which start of it.
+        /// The incarnation of that node.
         incarnation: Incarnation,
-        /// Where, as `host:port`.
+        /// The node's address, as `host:port`.
         addr: String,
     },
     /// Close a link. It counts as down from now on; no [`crate::NodeProto::link_down`] is needed, though harmless.
     Close {
-        /// Which.
+        /// The link to close.
         link: LinkId,
-        /// Why.
+        /// The reason that the peer is given.
         reason: CloseReason,
     },
     /// Submit a control. Controls of one device are submitted in the order given.
     Device {
-        /// To which device.
+        /// The device that gets the command.
         device: DeviceIndex,
-        /// What.
+        /// The command.
         control: Control,
     },
     /// Give a device an image and submit [`Control::Restore`], in order with other controls.
     Restore {
-        /// To which device.
+        /// The device that gets the image.
         device: DeviceIndex,
         /// The shard.
         shard: ShardId,
-        /// The epoch of its assignment.
+        /// The epoch of the shard's assignment.
         epoch: Epoch,
-        /// Its actors and timers.
+        /// The shard's actors and timers.
         image: ShardImage,
         /// How the delays of the timers are to be changed.
         timers: RestoreTimers,
     },
     /// Tell the coordinator about a migration.
     ReportMigration(MigrationReport),
-    /// A peer has seen a younger view than ours: fetch it.
+    /// Fetch a view that a peer has seen, and that is newer than this node's.
     NeedView {
         /// An index that would do.
         index: u64,
     },
     /// Tell the coordinator that this shard is flushed and no longer executed.
     ReportReleased {
-        /// Which.
+        /// The released shard.
         shard: ShardId,
         /// The residence that ended.
         epoch: Epoch,
     },
     /// Tell the coordinator that a device was lost, or is back, after everything that was reported before.
     ReportDevice {
-        /// Which.
+        /// The device, as coordinators number it.
         device: DeviceIndex,
-        /// Its start within this incarnation, from 1: the one that was lost, or the new one.
+        /// The device's generation within this incarnation, from 1: the one that was lost, or the new one.
         generation: u32,
-        /// Whether it is up.
+        /// Whether the device is up.
         up: bool,
     },
     /// Tell the coordinator that the view of this index is in effect here.
@@ -85,7 +85,7 @@ pub enum Action {
     AssignFailed {
         /// The device.
         device: DeviceIndex,
-        /// Which shard.
+        /// The shard.
         shard: ShardId,
         /// The residence that failed.
         epoch: Epoch,
@@ -94,12 +94,12 @@ pub enum Action {
     Fenced,
 }
 
-/// What a restore does with the image's timers.
+/// The treatment of an image's timers in a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreTimers {
-    /// They occupy their slots and must not fire.
+    /// The timers occupy their slots and must not fire.
     Parked,
-    /// They run.
+    /// The timers run.
     Running {
         /// Time to subtract from each delay; never more than has passed since the capture.
         elapsed_ms: u32,

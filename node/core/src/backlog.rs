@@ -1,11 +1,11 @@
-//! Keeps moves, checkpoints and deletions from waiting behind a backlog, their own shards' or another set's (C3, C5, C8).
+//! Ends head-of-line blocking: no move, checkpoint or deletion waits long behind a backlog, of its own shards or of another set (C3, C5, C8).
 //!
-//! A worker's inputs are FIFO queues that all its shards share. Nothing here happens unless such a wait outlasts its patience:
+//! A worker's inputs are FIFO queues that all its shards share. Nothing here happens unless such a wait exceeds its timeout:
 //!
 //! | What is late | Step |
 //! |---|---|
 //! | An awaited shard's messages in a worker's ingress | The worker skips its ingress, which is queued again with the awaited shards first |
-//! | The same again | The worker skips again, and they leave the queue. Clients' messages are set aside, and nodes get `Busy` |
+//! | Those messages, a second time | The worker skips again, and they leave the queue. Clients' messages are set aside, and nodes get `Busy` |
 //! | Messages that a migrating shard has sent, on any node | The worker skips, and their channels get `Busy`, so the shard can recall them |
 //! | A flush | The device returns what is in its rings, and those messages enter their channels |
 //!
@@ -35,20 +35,21 @@ use crate::config::NodeConfig;
 use crate::dead_letters::DeadLetterLog;
 use crate::durability::Durable;
 use crate::effects::Effects;
-use crate::flow::Flow;
+use crate::flow::FlowControl;
 use crate::inbound::{Inbound, Unread};
 use crate::key_texts::Dictionaries;
 use crate::ledger::Ledger;
-use crate::limits::INGRESS_PATIENCE_MS;
+use crate::limits::INGRESS_TIMEOUT_MS;
 use crate::migration::Migrations;
 use crate::producers::Producers;
 use crate::residence::{Residence, Resident, State};
 use crate::trunks::Trunks;
-use crate::worker_queue::{Owner, QueuedRun, Watch, What, WorkerQueue};
+use crate::worker_queue::{QueuedRun, RunKind, RunOwner, Watch, WorkerQueue};
 
-const PATIENCE_NS: u64 = INGRESS_PATIENCE_MS * NS_PER_MS;
-/// Between two looks at the workers and devices, while anything may be waiting for them.
-const LOOK_NS: u64 = 50 * NS_PER_MS;
+const TIMEOUT_NS: u64 = INGRESS_TIMEOUT_MS * NS_PER_MS;
+/// The interval between two checks of the workers and devices, while a move, a checkpoint or a deletion may be waiting
+/// for them.
+const CHECK_INTERVAL_NS: u64 = 50 * NS_PER_MS;
 /// How long a channel gets `Busy` for a recall. The first refusal may name an old attempt, so this outlasts the sender's backoff.
 const RECALL_NS: u64 = (BACKOFF_MS_MAX + 100) * NS_PER_MS;
 
@@ -59,11 +60,11 @@ pub(crate) struct Backlog {
     deleting: Vec<SetId>,
     /// Channels that get `Busy` for a recall, by slot of the source and shard, and until when.
     recalled: BTreeMap<(u32, ShardId), u64>,
-    /// By device and receiver: what the device has returned so far.
+    /// The slots that each device has returned so far, by device and receiving shard.
     returned: BTreeMap<(u16, ShardId), Vec<Envelope>>,
-    /// Their slots by sending set.
+    /// The number of returned slots, by sending set.
     returned_by_set: BTreeMap<SetId, u64>,
-    look_ns: Option<u64>,
+    check_ns: Option<u64>,
 }
 
 impl Backlog {
@@ -84,11 +85,11 @@ impl Backlog {
     pub fn awaits(&self, now: Now, peer: Source) -> bool {
         self.moving
             .values()
-            .any(|&(source, since_ns)| peer == Source::Node(source) && since_ns + PATIENCE_NS <= now.mono_ns)
+            .any(|&(source, since_ns)| peer == Source::Node(source) && since_ns + TIMEOUT_NS <= now.mono_ns)
     }
 
     pub fn due_ns(&self) -> Option<u64> {
-        self.look_ns
+        self.check_ns
     }
 
     /// Returned slots that are in no channel yet (C7).
@@ -96,7 +97,7 @@ impl Backlog {
         self.returned_by_set.values().sum()
     }
 
-    /// The same by sending set (C9).
+    /// The number of returned slots that are in no channel yet, by sending set (C9).
     pub fn returned_by_set(&self) -> &BTreeMap<SetId, u64> {
         &self.returned_by_set
     }
@@ -167,7 +168,7 @@ pub(crate) struct BacklogHandler<'a> {
     pub migrations: &'a Migrations,
     pub backlog: &'a mut Backlog,
     pub outbound: &'a mut Outbound,
-    pub flow: &'a mut Flow,
+    pub flow: &'a mut FlowControl,
     pub residence: &'a mut Residence,
     pub inbound: &'a mut Inbound,
     pub trunks: &'a mut Trunks,
@@ -186,27 +187,27 @@ impl BacklogHandler<'_> {
         Completion { now: *now, config, residence, inbound, trunks, durable, dictionaries, producers, ledger, effects }
     }
 
-    /// Returns whether there may be new actions.
+    /// Checks the workers and devices, if that is due. Returns whether there may be new actions.
     pub fn advance(&mut self) -> bool {
         let (now_ns, has_resumed) = (self.now.mono_ns, self.resume_unread());
         let is_idle = self.backlog.moving.is_empty() && self.backlog.deleting.is_empty() && self.migrations.is_empty();
         if is_idle && self.durable.cutting_sets().next().is_none() {
-            if self.backlog.look_ns.take().is_some() {
+            if self.backlog.check_ns.take().is_some() {
                 self.residence.end_watches();
             }
             return has_resumed;
         }
-        if self.backlog.look_ns.is_some_and(|look_ns| now_ns < look_ns) {
+        if self.backlog.check_ns.is_some_and(|check_ns| now_ns < check_ns) {
             return has_resumed;
         }
-        self.backlog.look_ns = Some(now_ns + LOOK_NS);
+        self.backlog.check_ns = Some(now_ns + CHECK_INTERVAL_NS);
         self.backlog.recalled.retain(|_, until_ns| now_ns < *until_ns);
         let awaited = self.awaited_shards();
         for device in self.residence.devices_here() {
             for worker in (0..self.residence.queues_mut(device).len() as u16).map(WorkerIndex) {
-                self.look_at_worker(device, worker, &awaited);
+                self.check_worker(device, worker, &awaited);
             }
-            self.look_at_rings(device, &awaited);
+            self.check_rings(device, &awaited);
         }
         true
     }
@@ -224,11 +225,11 @@ impl BacklogHandler<'_> {
 
     // ---- ingress ----
 
-    fn look_at_worker(&mut self, device: DeviceIndex, worker: WorkerIndex, awaited: &BTreeSet<ShardId>) {
+    fn check_worker(&mut self, device: DeviceIndex, worker: WorkerIndex, awaited: &BTreeSet<ShardId>) {
         let (now_ns, queue) = (self.now.mono_ns, self.residence.queue(device, worker));
         let is_late = match queue.watch {
             _ if queue.is_skipping() => return,
-            Some(Watch { since_ns, .. }) if now_ns < since_ns + PATIENCE_NS => return,
+            Some(Watch { since_ns, .. }) if now_ns < since_ns + TIMEOUT_NS => return,
             Some(Watch { mark, .. }) => {
                 queue.runs_before(mark).any(|run| self.is_for(awaited, run))
                     || !self.backlog.moving.is_empty()
@@ -265,7 +266,7 @@ impl BacklogHandler<'_> {
             queue.runs_before(u64::MAX).filter(|run| self.is_for(&awaited, run)).map(|run| run.resident).collect();
         let recalled = self.backlog.to_recall(queue, self.residence);
         let leaves = |(run, _): &mut (QueuedRun, Queue)| {
-            run.what != What::Marker
+            run.kind != RunKind::Marker
                 && (was_reordered && first.contains(&run.resident) || recalled.contains(&(run.source, run.resident)))
         };
         let queue = self.residence.queue_mut(device, worker);
@@ -286,14 +287,17 @@ impl BacklogHandler<'_> {
             self.take_out(shard, runs);
         }
         // A run without positions may have come to the front.
-        self.completion().finish_done(device, worker);
+        self.completion().complete_finished(device, worker);
     }
 
-    /// The end of one source's channel to a shard has left the worker's queue.
+    /// Sets aside or takes back the last runs of one source's channel to a shard, which have left the worker's queue.
     fn take_out(&mut self, shard: ShardId, runs: Vec<(QueuedRun, Queue)>) {
         let Some(&(QueuedRun { filter, .. }, _)) = runs.first() else { return };
         let is_plain = |(run, envelopes): &(QueuedRun, Queue)| {
-            run.client && run.filter == filter && run.what == What::Messages && envelopes.runs().all(Run::is_admitted)
+            run.client
+                && run.filter == filter
+                && run.kind == RunKind::Messages
+                && envelopes.runs().all(Run::is_admitted)
         };
         // Nodes keep their messages, and a producer resumes at the shard's position.
         let is_kept = runs.iter().all(is_plain)
@@ -305,9 +309,9 @@ impl BacklogHandler<'_> {
         for (run, mut envelopes) in runs {
             if is_kept {
                 unread.append(&mut envelopes);
-                self.completion().unqueued(&run);
+                self.completion().count_dequeued(&run);
             } else {
-                self.completion().withdrawn(&run, certain_busy);
+                self.completion().take_back(&run, certain_busy);
             }
         }
         if is_kept {
@@ -317,7 +321,7 @@ impl BacklogHandler<'_> {
         }
     }
 
-    /// Queues what was set aside for shards that run again. Returns whether there was any.
+    /// Queues the messages that were set aside for shards that run again. Returns whether there was any.
     fn resume_unread(&mut self) -> bool {
         let mut has_resumed = false;
         for shard in self.inbound.shards_with_unread().collect::<BTreeSet<_>>() {
@@ -332,7 +336,7 @@ impl BacklogHandler<'_> {
                 Some(true) => {
                     self.inbound.take_unread(shard).into_iter().for_each(|it| self.queue_unread(slot, &resident, it));
                 }
-                // C5: its final checkpoint must have all that is ever acknowledged.
+                // C5: the set is closing, and its final checkpoint must have every message that is ever acknowledged.
                 Some(false) => self.inbound.refuse_unread(shard),
                 None => continue,
             }
@@ -341,13 +345,17 @@ impl BacklogHandler<'_> {
         has_resumed
     }
 
-    /// C7: they were counted as taken back, and are accepted anew.
+    /// Queues messages that were set aside. They were counted as taken back, so they count as accepted again (C7).
     fn queue_unread(&mut self, slot: u32, resident: &Resident, unread: Unread) {
         let Unread { source, session, filter, generation, first_seq, envelopes } = unread;
         let (count, parts) = (envelopes.len() as u32, envelopes.parts(0..envelopes.len()));
         let queue = self.residence.queue_mut(resident.device, resident.worker);
         parts.clone().for_each(|part| queue.push_part(part));
-        queue.book(What::Messages, Owner { resident: slot, source, client: true, filter, first_seq }, count);
+        queue.record_run(
+            RunKind::Messages,
+            RunOwner { resident: slot, source, client: true, filter, first_seq },
+            count,
+        );
         let header =
             RunHeader { shard: resident.shard, count, generation, attempt: 0, epoch: resident.epoch, first_seq };
         self.durable.journal_accepted(session, &header, filter, count, parts);
@@ -357,7 +365,7 @@ impl BacklogHandler<'_> {
 
     // ---- rings ----
 
-    fn look_at_rings(&mut self, device: DeviceIndex, awaited: &BTreeSet<ShardId>) {
+    fn check_rings(&mut self, device: DeviceIndex, awaited: &BTreeSet<ShardId>) {
         let is_here = |shard| self.residence.resident(shard).is_some_and(|(_, resident)| resident.device == device);
         let is_awaited = self.residence.owes_flush(device) && awaited.iter().copied().any(is_here)
             || self.migrations.awaiting_receivers().any(is_here);
@@ -369,7 +377,7 @@ impl BacklogHandler<'_> {
         }
     }
 
-    /// Puts what a device has returned into the channels. Its rings must be flushed.
+    /// Puts the messages that a device has returned into the channels. Its rings must be flushed.
     pub fn requeue_returned(&mut self, device: DeviceIndex) {
         if self.backlog.returned.is_empty() {
             return;
@@ -378,7 +386,8 @@ impl BacklogHandler<'_> {
         let own = Source::Node(self.config.incarnation);
         for ((_, shard), slots) in self.backlog.returned.extract_if(.., |&(of, _), _| of == device.0) {
             let next = |generation| self.inbound.next_from(own, shard, generation);
-            // Otherwise they were for a residence whose state is gone, and newer ones may have reached the next.
+            // The messages are lost if they were for a residence whose state is gone, because newer ones may have
+            // reached the next residence.
             if self.residence.resident(shard).is_none() || !self.outbound.put_first(shard, &slots, next) {
                 self.ledger.lost[LostReason::ShardRestarted as usize] += slots.len() as u64;
             }

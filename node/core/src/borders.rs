@@ -16,25 +16,25 @@ use crate::effects::Effects;
 use crate::residence::Residence;
 
 /// Refusals that wait for the shell. Further ones are not reported.
-const TRESPASSES_MAX: usize = 64;
+const DENIALS_MAX: usize = 64;
 
-/// What the client of a link may reach.
+/// The sets and topics that the client of a link may reach.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Visitor {
+pub(crate) struct ClientScope {
     scope: Scope,
-    /// The number of its tenant.
+    /// The number of the client's tenant.
     pub tenant: u16,
 }
 
-impl Visitor {
+impl ClientScope {
     pub fn may_subscribe(&self, tag: u32) -> bool {
         !self.scope.is_limited() || self.scope.topics.iter().any(|topic| fnv1a32(topic.as_bytes()) == tag)
     }
 }
 
-/// A client has tried to reach a set that is not its to reach.
+/// A client's attempt to reach a set outside its scope.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trespass {
+pub struct AccessDenial {
     /// The client's link.
     pub link: LinkId,
     /// `tell` or `read`.
@@ -44,7 +44,7 @@ pub struct Trespass {
 }
 
 #[derive(Debug)]
-struct Known {
+struct SetBorder {
     name: String,
     border: Border,
 }
@@ -53,13 +53,13 @@ struct Known {
 pub(crate) struct Borders {
     /// The number of each tenant but `default`.
     numbers: BTreeMap<String, u16>,
-    /// By id. A deleted set stays, because what it has sent may still come. Ids are never reused.
-    sets: Vec<Option<Known>>,
+    /// The sets, by id. A deleted set stays, because its messages may still come. Ids are never reused.
+    sets: Vec<Option<SetBorder>>,
     views: BTreeMap<u16, BorderView>,
-    trespasses: Vec<Trespass>,
+    denials: Vec<AccessDenial>,
 }
 
-/// A cluster creates fewer tenants in its life than there are numbers.
+/// The number of a tenant, which is assigned on first use. A cluster creates fewer tenants in its life than there are numbers.
 fn number(numbers: &mut BTreeMap<String, u16>, tenant: &str) -> u16 {
     if tenant == TENANT_DEFAULT {
         return 0;
@@ -69,8 +69,8 @@ fn number(numbers: &mut BTreeMap<String, u16>, tenant: &str) -> u16 {
 }
 
 impl Borders {
-    pub fn visitor(&mut self, scope: Scope) -> Visitor {
-        Visitor { tenant: number(&mut self.numbers, &scope.tenant), scope }
+    pub fn client_scope(&mut self, scope: Scope) -> ClientScope {
+        ClientScope { tenant: number(&mut self.numbers, &scope.tenant), scope }
     }
 
     /// Whether this node has met another tenant than `default`.
@@ -80,7 +80,7 @@ impl Borders {
     }
 
     #[inline]
-    fn known(&self, set: SetId) -> Option<&Known> {
+    fn known(&self, set: SetId) -> Option<&SetBorder> {
         self.sets.get(usize::from(set.0))?.as_ref()
     }
 
@@ -92,30 +92,31 @@ impl Borders {
 
     /// Whether a client may see a set's states and keys.
     #[inline]
-    pub fn may_read(&self, visitor: &Visitor, set: SetId) -> bool {
+    pub fn may_read(&self, client_scope: &ClientScope, set: SetId) -> bool {
         self.known(set).is_some_and(|known| {
-            known.border.tenant == visitor.tenant
-                && (!visitor.scope.is_limited() || visitor.scope.may_read(&known.name))
+            known.border.tenant == client_scope.tenant
+                && (!client_scope.scope.is_limited() || client_scope.scope.may_read(&known.name))
         })
     }
 
     /// Whether the set belongs to another tenant, which has granted it to the client's.
     #[inline]
-    pub fn is_guest(&self, visitor: &Visitor, set: SetId) -> bool {
-        !visitor.scope.is_limited() && self.known(set).is_some_and(|it| it.border.guests.contains(&visitor.tenant))
+    pub fn is_guest(&self, client_scope: &ClientScope, set: SetId) -> bool {
+        !client_scope.scope.is_limited()
+            && self.known(set).is_some_and(|it| it.border.guests.contains(&client_scope.tenant))
     }
 
     /// Whether a client may send to a set.
     #[inline]
-    pub fn may_send(&self, visitor: &Visitor, set: SetId) -> bool {
-        self.may_read(visitor, set) || self.is_guest(visitor, set)
+    pub fn may_send(&self, client_scope: &ClientScope, set: SetId) -> bool {
+        self.may_read(client_scope, set) || self.is_guest(client_scope, set)
     }
 
     /// Whether a client may get a reply, whose address a handler may have made up. Only workers and the agent make verdicts.
     #[inline]
-    pub fn may_hear(&self, visitor: &Visitor, reply: &Envelope) -> bool {
+    pub fn may_hear(&self, client_scope: &ClientScope, reply: &Envelope) -> bool {
         let from = SetId(reply.from_set);
-        self.tenant_of(from) == visitor.tenant || reply.is_control() || self.is_guest(visitor, from)
+        self.tenant_of(from) == client_scope.tenant || reply.is_control() || self.is_guest(client_scope, from)
     }
 
     /// Takes the sets that are granted or bounded.
@@ -135,7 +136,7 @@ impl Borders {
             }
             let at = usize::from(set.set);
             sets.resize_with(sets.len().max(at + 1), || None);
-            sets[at].get_or_insert_with(|| Known { name: set.name.clone(), border }).border = border;
+            sets[at].get_or_insert_with(|| SetBorder { name: set.name.clone(), border }).border = border;
             residence.set_border(set.set_id(), border, effects);
         }
     }
@@ -143,13 +144,13 @@ impl Borders {
     /// Notes for the audit log that the client of a link was denied an action on a set.
     #[cold]
     pub fn deny(&mut self, link: LinkId, action: &'static str, set: SetId) {
-        if let Some(known) = self.known(set).filter(|_| self.trespasses.len() < TRESPASSES_MAX) {
+        if let Some(known) = self.known(set).filter(|_| self.denials.len() < DENIALS_MAX) {
             let set = known.name.clone();
-            self.trespasses.push(Trespass { link, action, set });
+            self.denials.push(AccessDenial { link, action, set });
         }
     }
 
-    pub fn take_trespasses(&mut self) -> Vec<Trespass> {
-        std::mem::take(&mut self.trespasses)
+    pub fn take_denials(&mut self) -> Vec<AccessDenial> {
+        std::mem::take(&mut self.denials)
     }
 }

@@ -22,7 +22,7 @@ pub struct RunStats {
     pub buffer_bytes: u64,
     /// How often runs were copied out to free their buffers.
     pub compactions: u64,
-    /// Of the trunks that end here.
+    /// The counts of the trunks that end here.
     pub trunks: TrunkStats,
 }
 

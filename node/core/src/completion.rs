@@ -21,7 +21,7 @@ use crate::ledger::Ledger;
 use crate::producers::Producers;
 use crate::residence::Residence;
 use crate::trunks::{TrunkHandler, Trunks};
-use crate::worker_queue::{QueuedRun, What, WorkerQueue};
+use crate::worker_queue::{QueuedRun, RunKind, WorkerQueue};
 
 /// The parts of the node that change when messages leave a worker's queue.
 pub(crate) struct Completion<'a> {
@@ -49,15 +49,15 @@ impl Completion<'_> {
         TrunkHandler { now: *now, config, durable, trunks, residence, inbound, effects }
     }
 
-    /// Books out what workers are done with.
-    pub fn finish_done(&mut self, device: DeviceIndex, worker: WorkerIndex) {
+    /// Acknowledges and counts the runs that a worker has finished.
+    pub fn complete_finished(&mut self, device: DeviceIndex, worker: WorkerIndex) {
         while let Some(run) = self.residence.queue_mut(device, worker).pop_done() {
-            if run.what == What::Marker {
-                self.residence.settled(run.resident, 1, self.effects);
+            if run.kind == RunKind::Marker {
+                self.residence.sub_outstanding(run.resident, 1, self.effects);
                 continue;
             }
             let count = u64::from(run.count);
-            if let What::Rows { trunk, block } = run.what {
+            if let RunKind::Rows { trunk, block } = run.kind {
                 self.trunks.finished(trunk, block, run.count, self.now, self.inbound);
                 self.residence.queue_mut(device, worker).take_rejected(&run, count);
                 self.count_done(device, worker, count);
@@ -67,14 +67,14 @@ impl Completion<'_> {
             let counted = self.durable.acknowledge_done(&run, self.residence, self.inbound, self.dictionaries);
             self.apply_positions(&run, counted);
             let counted = counted + self.residence.queue_mut(device, worker).take_rejected(&run, counted);
-            match run.what {
-                What::Dead(reason) => self.ledger.dead[reason as usize] += counted,
-                // The ledger has them already, from their first time.
-                What::Repeats => self.took_back(&run, counted),
+            match run.kind {
+                RunKind::Dead(reason) => self.ledger.dead[reason as usize] += counted,
+                // The ledger counted these records when they first came.
+                RunKind::Repeats => self.count_taken_back(&run, counted),
                 _ => self.count_done(device, worker, counted),
             }
-            self.took_back(&run, count - counted);
-            self.booked_out(&run);
+            self.count_taken_back(&run, count - counted);
+            self.release(&run);
         }
         self.residence.open_gates(device, worker);
     }
@@ -99,32 +99,33 @@ impl Completion<'_> {
         self.residence.queue_mut(device, worker).messages_done += count;
     }
 
-    /// C7: a member's workers are gone, with it or because this incarnation ends, and will not be done with what was accepted for
-    /// them. What clients sent is lost with it, and they are told so by whoever succeeds it; what nodes sent they still own and report
-    /// themselves. Nothing of it is acknowledged (C4).
+    /// Drops the accepted messages of a member's workers, because the member is lost or this incarnation ends (C7).
+    ///
+    /// None of them is acknowledged (C4). Clients' messages count as lost, and the shards' next owners tell the clients so.
+    /// Nodes still own their messages, and report them themselves. Returns how many are lost.
     pub fn give_up_pending(&mut self, member: usize, reason: LostReason) -> u64 {
         self.trunk_handler().detach_shards(|resident| resident.member == member);
         let workers = self.residence.workers_of(member).iter_mut();
         let runs: Vec<QueuedRun> = workers.flat_map(WorkerQueue::give_up).collect();
         let mut lost = 0;
-        for run in runs.iter().filter(|run| run.what != What::Marker) {
+        for run in runs.iter().filter(|run| run.kind != RunKind::Marker) {
             let count = u64::from(run.count);
             let counted = self.inbound.lose(run.source, run.filter, run.first_seq + count - 1, count);
-            match run.what {
-                What::Dead(reason) => self.ledger.dead[reason as usize] += counted,
-                What::Messages if run.client => {
+            match run.kind {
+                RunKind::Dead(reason) => self.ledger.dead[reason as usize] += counted,
+                RunKind::Messages if run.client => {
                     self.ledger.lost[reason as usize] += counted;
                     lost += counted;
                 }
-                _ => self.took_back(run, counted),
+                _ => self.count_taken_back(run, counted),
             }
-            self.took_back(run, count - counted);
+            self.count_taken_back(run, count - counted);
             self.ledger.pending_now -= count;
         }
         lost
     }
 
-    fn took_back(&mut self, run: &QueuedRun, count: u64) {
+    fn count_taken_back(&mut self, run: &QueuedRun, count: u64) {
         if is_on(Mutant::TakenBackUncounted) {
             return;
         }
@@ -134,34 +135,34 @@ impl Completion<'_> {
         }
     }
 
-    fn booked_out(&mut self, run: &QueuedRun) {
+    fn release(&mut self, run: &QueuedRun) {
         let count = u64::from(run.count);
         self.ledger.pending_now -= count;
-        self.residence.settled(run.resident, count, self.effects);
+        self.residence.sub_outstanding(run.resident, count, self.effects);
     }
 
-    /// A run that no worker has seen goes back to its sender with an answer made of (shard, generation, attempt, at).
-    pub fn withdrawn(&mut self, run: &QueuedRun, answer: impl Fn(ShardId, u32, u32, u64) -> Answer) {
+    /// Returns a run that no worker has seen to its sender, with an answer made of (shard, generation, attempt, at).
+    pub fn take_back(&mut self, run: &QueuedRun, answer: impl Fn(ShardId, u32, u32, u64) -> Answer) {
         if self.inbound.take_back(run.filter, run.first_seq)
             && let Some((shard, generation, attempt, at)) = self.inbound.position(run.filter)
         {
             self.inbound.refuse_by(run.filter, answer(shard, generation, attempt, at));
         }
-        self.unqueued(run);
+        self.count_dequeued(run);
     }
 
-    /// Books out a run that no worker has seen, and that has left its queue.
-    pub fn unqueued(&mut self, run: &QueuedRun) {
+    /// Counts a run as taken back that has left its queue before a worker saw it.
+    pub fn count_dequeued(&mut self, run: &QueuedRun) {
         self.inbound.withdraw(run.source, u64::from(run.count));
         self.durable.journal_withdrawn(run, self.residence);
-        self.took_back(run, u64::from(run.count));
-        self.booked_out(run);
+        self.count_taken_back(run, u64::from(run.count));
+        self.release(run);
     }
 
-    /// A device has refused the message of a client at a position of its ingress (C3, C9).
-    pub fn refused(&mut self, device: DeviceIndex, body: VerdictBody) {
+    /// Goes back to the message of a client that a device has refused at a position of its ingress, and closes the gate of its shard (C3, C9).
+    pub fn handle_busy(&mut self, device: DeviceIndex, body: VerdictBody) {
         let Some(queue) = self.residence.queues_mut(device).get(usize::from(body.worker)) else { return };
-        // No client is attached to a shard whose gate is closed, so this happens once for many refusals.
+        // No client's channel is attached to a shard whose gate is closed, so the worker is detached once for many refusals.
         let slot = queue.at(body.position).map(|(run, _)| run.resident);
         if slot.is_some_and(|slot| self.residence.at(slot).is_none_or(|resident| resident.gate_until.is_none())) {
             self.trunk_handler().detach_worker(device, WorkerIndex(body.worker), true);
@@ -180,28 +181,28 @@ impl Completion<'_> {
         let queue = self.residence.queue_mut(device, WorkerIndex(body.worker));
         let slot = run.resident;
         for back in queue.withdraw(|run| run.client && run.resident == slot) {
-            self.withdrawn(&back, certain_busy);
+            self.take_back(&back, certain_busy);
         }
     }
 
-    /// A worker has skipped its ingress from a position on.
-    pub fn skipped(&mut self, device: DeviceIndex, body: VerdictBody) {
+    /// Handles a worker's report that it has skipped its ingress from a position on.
+    pub fn handle_skipped(&mut self, device: DeviceIndex, body: VerdictBody) {
         let gated = self.residence.gated().to_vec();
         let Some(queue) = self.residence.queues_mut(device).get_mut(usize::from(body.worker)) else { return };
         queue.skipped(body.position);
         // The worker would have refused these, and their filters have gone back already.
         for run in queue.withdraw(|run| run.client && gated.contains(&run.resident)) {
-            self.withdrawn(&run, certain_busy);
+            self.take_back(&run, certain_busy);
         }
     }
 
-    /// Gives everything that no worker has seen back to its senders.
+    /// Answers `Moved` to the messages of a leaving shard that no worker has seen.
     pub fn send_back(&mut self, slot: u32) {
         self.trunk_handler().detach_stopped();
         let Some(resident) = self.residence.at(slot) else { return };
         let placed = self.residence.placed(resident.shard).unwrap_or_default();
         let queue = self.residence.queue_mut(resident.device, resident.worker);
-        for run in queue.withdraw(|run| run.resident == slot && run.what != What::Marker) {
+        for run in queue.withdraw(|run| run.resident == slot && run.kind != RunKind::Marker) {
             let moved = |shard, generation, attempt, at| Answer::Moved {
                 shard,
                 generation,
@@ -211,7 +212,7 @@ impl Completion<'_> {
                 epoch: placed.epoch,
                 hint: NodeId(placed.node),
             };
-            self.withdrawn(&run, moved);
+            self.take_back(&run, moved);
         }
     }
 }

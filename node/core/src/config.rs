@@ -7,31 +7,31 @@ use ringfleet_proto::outbound::OutboundConfig;
 /// One device as the protocol sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeviceConfig {
-    /// How many workers.
+    /// The number of workers.
     pub workers: u16,
-    /// Its parts that may be lost and come back by themselves, each with as many workers: the GPUs of a group. At least 1. To coordinators
-    /// each is a device, numbered on through all devices of the node.
+    /// The number of its members, which have equally many workers and may be lost and come back alone: the GPUs of a
+    /// group. At least 1. Coordinators see each member as a device, and number them on through all devices of the node.
     pub members: u16,
-    /// Slots of each worker's ingress ring: what may be outstanding per worker.
+    /// The slots of each worker's ingress ring, which bound the envelopes that a worker may have outstanding.
     pub ingress_capacity: u32,
-    /// Sets that it can know ([`DeviceKind::sets_max`](ringfleet_control::DeviceKind::sets_max)).
+    /// The most sets that the device can know ([`DeviceKind::sets_max`](ringfleet_control::DeviceKind::sets_max)).
     pub sets_max: usize,
 }
 
-/// What a node is made of.
+/// The configuration of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeConfig {
-    /// This node.
+    /// The node's id.
     pub node: NodeId,
-    /// This start of it.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
-    /// Its devices, by index.
+    /// The node's devices, by index.
     pub devices: Vec<DeviceConfig>,
     /// Names of the actor types in the devices' type table, by index.
     pub types: Vec<String>,
     /// Actors that one shard may hold.
     pub actors_per_shard: u32,
-    /// Bounds of what waits for other nodes.
+    /// The bounds of the channels to other nodes.
     pub outbound: OutboundConfig,
     /// Envelopes accepted for one worker and not yet in its ingress ring.
     pub pending_worker_max: usize,

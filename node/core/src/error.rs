@@ -2,10 +2,10 @@
 
 use ringfleet_proto::wire::WireError;
 
-/// Why a link must be closed.
+/// The reason why a link must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
-    /// Not a frame.
+    /// The bytes are no valid frame.
     #[error("malformed frame")]
     Wire(#[from] WireError),
     /// The link is not known, or was closed.

@@ -29,35 +29,35 @@ use crate::residence::Residence;
 const MESSAGE_BYTES: u64 = ENVELOPE_BYTES as u64;
 /// The memory of a pending timer, in messages.
 const TIMER_COST: u64 = 2;
-/// Between two evaluations while the node is under pressure. It sheds at most once in this time.
+/// The interval between two evaluations while the node is under pressure. The node sheds at most once in this time.
 const TICK_MS: u64 = 5;
-/// No device holds more; a gauge beyond it is corrupt and must not overflow a sum.
+/// The most messages that a device can hold. A larger gauge is corrupt, and must not overflow a sum.
 const GAUGE_MAX: u64 = 1 << 36;
 
-/// What flow control shows to operators.
+/// The state of flow control, for operators.
 #[derive(Clone, Debug, Default)]
 pub struct FlowReport {
-    /// The budget.
+    /// The memory budget.
     pub budget_bytes: u64,
-    /// How much of it is in use.
+    /// The part of the budget that is in use.
     pub used_bytes: u64,
-    /// The most that was ever in use.
+    /// The most memory that was ever in use.
     pub peak_bytes: u64,
     /// Queued messages by sending set.
     pub backlog: BTreeMap<SetId, u64>,
-    /// Whose clients wait at this node, whichever node asked for it.
+    /// The sets whose clients wait at this node, whichever node asked for that.
     pub pressure: Pressure,
     /// Dead letters since the last report.
     pub dead: Vec<DeadLetters>,
 }
 
-/// One device's part.
+/// The state of flow control for one device.
 #[derive(Debug, Default)]
 struct DeviceFlow {
     backlog: BTreeMap<(WorkerIndex, SetId), u64>,
     /// The last grant, and whether it paused timers.
     granted: Option<(u64, bool)>,
-    /// Reported since the last evaluation.
+    /// Whether the device has reported since the last evaluation that it is blocked.
     blocked: bool,
 }
 
@@ -69,17 +69,17 @@ impl DeviceFlow {
     }
 }
 
-/// The node's part. Amounts are in messages.
+/// The state of flow control for the whole node. Amounts are in messages.
 #[derive(Debug, Default)]
-pub(crate) struct Flow {
+pub(crate) struct FlowControl {
     budget: u64,
     used: u64,
     peak: u64,
     backlog: BTreeMap<SetId, u64>,
-    /// Sets shed here lately, and until when that is remembered.
+    /// The sets that were shed here lately, each with the time until which that is remembered.
     runaways: BTreeMap<SetId, u64>,
     own: Pressure,
-    /// By link to another node: what it was last told, and what it last said.
+    /// The pressure that each other node was last told, and the pressure that it last reported, by link.
     peers: BTreeMap<LinkId, (Pressure, Pressure)>,
     /// The union of `own` and the peers'.
     cluster: Pressure,
@@ -87,21 +87,21 @@ pub(crate) struct Flow {
     holds_timers: bool,
     /// Sets whose clients wait for a queue of the shell.
     held_back: Vec<SetId>,
-    /// Something has changed since the last evaluation.
+    /// Whether an input has changed since the last evaluation.
     stale: bool,
     /// The length of all channels at the last evaluation.
     outbound_seen: usize,
     tick_ns: Option<u64>,
     shed_after_ns: u64,
     /// Ticks for which egress was stopped and nothing was acknowledged. Not a time, so that a paused process does not count.
-    still_ticks: u64,
+    stalled_ticks: u64,
     handled_seen: u64,
     devices: Vec<DeviceFlow>,
     /// The bound of one outbound channel.
     channel_max: usize,
 }
 
-/// What flow control borrows from the node.
+/// The parts of the node that flow control borrows.
 pub(crate) struct Context<'a> {
     pub now: Now,
     pub residence: &'a Residence,
@@ -114,7 +114,7 @@ pub(crate) struct Context<'a> {
     pub effects: &'a mut Effects,
 }
 
-impl Flow {
+impl FlowControl {
     pub fn new(config: &NodeConfig) -> Self {
         Self {
             budget: QUEUE_BYTES_DEFAULT / MESSAGE_BYTES,
@@ -125,7 +125,7 @@ impl Flow {
         }
     }
 
-    /// Forces an evaluation at the next [`Flow::regulate`].
+    /// Forces an evaluation at the next [`FlowControl::regulate`].
     pub fn mark_stale(&mut self) {
         self.stale = true;
     }
@@ -160,7 +160,7 @@ impl Flow {
         if self.cluster.sets.get(&set) == Some(&true) { most.div_ceil(8) } else { most }
     }
 
-    pub fn heard(&mut self, link: LinkId, pressure: Pressure) {
+    pub fn handle_peer_pressure(&mut self, link: LinkId, pressure: Pressure) {
         self.peers.entry(link).or_default().1 = pressure;
         self.stale = true;
     }
@@ -218,7 +218,7 @@ impl Flow {
         true
     }
 
-    /// These workers were lost or are new: they hold nothing and know no grant.
+    /// Forgets the backlog and the grant of workers that were lost or are new.
     pub fn reset_workers(&mut self, device: DeviceIndex, workers: std::ops::Range<u16>) {
         let device = &mut self.devices[usize::from(device.0)];
         device.backlog.retain(|(worker, _), _| !workers.contains(&worker.0));
@@ -238,8 +238,8 @@ impl Flow {
         let stopped = cx.outbound.can_take_egress(cx.now) == 0;
         if self.tick_ns.take_if(|tick_ns| *tick_ns <= cx.now.mono_ns).is_some() {
             let handled = cx.outbound.stats().handled;
-            let still = std::mem::replace(&mut self.handled_seen, handled) == handled && stopped;
-            self.still_ticks = if still { self.still_ticks + 1 } else { 0 };
+            let is_stalled = std::mem::replace(&mut self.handled_seen, handled) == handled && stopped;
+            self.stalled_ticks = if is_stalled { self.stalled_ticks + 1 } else { 0 };
             self.stale = true;
         }
         let step = (self.budget as usize / 32).min(self.channel_max / 8);
@@ -277,7 +277,7 @@ impl Flow {
         (self.backlog, self.used, self.peak) = (backlog, used + timers, self.peak.max(used + timers));
         self.runaways.retain(|_, until_ns| *until_ns > now_ns);
         let stuck =
-            self.still_ticks * TICK_MS >= OVERLOADED_AFTER_MS || self.devices.iter().any(|device| device.blocked);
+            self.stalled_ticks * TICK_MS >= OVERLOADED_AFTER_MS || self.devices.iter().any(|device| device.blocked);
         if used >= queues
             && now_ns >= self.shed_after_ns
             && let Some(set) = largest(&self.backlog).filter(|set| stuck || self.runaways.contains_key(set))
@@ -292,11 +292,12 @@ impl Flow {
         if self.own != Pressure::default() || used >= queues {
             self.tick_ns.get_or_insert(now_ns + TICK_MS * NS_PER_MS);
         } else {
-            self.still_ticks = 0;
+            self.stalled_ticks = 0;
         }
     }
 
-    /// Each holder may keep what it has and take an equal share of what is free; in an overdrawn budget all shrink in proportion.
+    /// Divides the budget. Each holder may keep its messages and take an equal share of the free memory. In an
+    /// overdrawn budget all grants shrink in proportion.
     fn grant(&mut self, queues: u64, used: u64, unsent: u64, cx: &mut Context<'_>) {
         let devices = self.devices.len() as u64;
         let share = queues.saturating_sub(used).div_ceil(devices + 1);
@@ -323,7 +324,7 @@ impl Flow {
 
     fn shed(&mut self, set: SetId, cx: &mut Context<'_>) {
         self.runaways.insert(set, cx.now.mono_ns + RUNAWAY_MS * NS_PER_MS);
-        (self.shed_after_ns, self.still_ticks) = (cx.now.mono_ns + TICK_MS * NS_PER_MS, 0);
+        (self.shed_after_ns, self.stalled_ticks) = (cx.now.mono_ns + TICK_MS * NS_PER_MS, 0);
         if let Some(letters) = cx.outbound.shed(set) {
             cx.ledger.dead[DeadReason::Overloaded as usize] += letters.count;
             cx.dead_letters.note(letters);
@@ -343,7 +344,7 @@ impl Flow {
         }
     }
 
-    /// Tells other nodes what they do not know yet, and merges what they said. A peer's pressure ends with its link.
+    /// Tells other nodes of changes in this node's pressure, and merges theirs. A peer's pressure ends with its link.
     fn share_pressure(&mut self, cx: &mut Context<'_>) {
         self.peers.retain(|link, _| cx.links.get(*link).is_some());
         for link in cx.links.to_nodes().filter(|&link| cx.links.version_of(link) >= PRESSURE_SINCE) {

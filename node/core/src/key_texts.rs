@@ -1,5 +1,6 @@
 //! The dictionaries of a node's shards: clients name keys and look them up, and sweeps drop the texts of actors that are gone (C9).
 //!
+//! A sweep is a mark-and-sweep collection whose roots are the actors in a snapshot.
 //! No message is checked against a dictionary. `docs/internals/messages.md` says why an acknowledged message still has its text.
 
 use std::collections::BTreeMap;
@@ -24,9 +25,9 @@ use crate::scans::{Scans, ShardRows};
 
 /// A sweep copies its shard, so one whose keys do not change is swept only this often.
 const SWEEP_IDLE_MS: u64 = 300_000;
-/// Between two looks for shards that are due.
-const LOOK_MS: u64 = 1_000;
-/// Between the end of a sweep and the next.
+/// The interval between two checks for shards whose sweep is due.
+const CHECK_INTERVAL_MS: u64 = 1_000;
+/// The gap between the end of a sweep and the start of the next.
 const SWEEP_GAP_MS: u64 = 10;
 
 /// The texts on one node, for metrics.
@@ -34,9 +35,9 @@ const SWEEP_GAP_MS: u64 = 10;
 pub struct KeyTextStats {
     /// Texts, by set id.
     pub texts: BTreeMap<u16, u64>,
-    /// Their memory.
+    /// The memory that the texts take.
     pub bytes: u64,
-    /// The most that it may be.
+    /// The most memory that the texts may take.
     pub budget_bytes: u64,
     /// Texts that were refused because another has their hash.
     pub collisions: u64,
@@ -45,28 +46,28 @@ pub struct KeyTextStats {
 }
 
 #[derive(Debug)]
-struct Kept {
+struct ShardTexts {
     dictionary: Dictionary,
     /// An epoch in which the shard had the state that the texts belong to.
     epoch: Epoch,
     swept_ns: u64,
-    /// More texts than this make a sweep worth its copy.
+    /// The number of texts above which a sweep is worth its copy of the shard.
     sweep_above: usize,
 }
 
-impl Kept {
+impl ShardTexts {
     fn new(dictionary: Dictionary, epoch: Epoch, now_ns: u64) -> Self {
         Self { dictionary, epoch, swept_ns: now_ns, sweep_above: 0 }
     }
 
-    /// Sweeps are a lease apart, so a text outlasts its last use by a lease.
+    /// Whether the shard's next sweep is due. Sweeps are a lease apart, so a text outlasts its last use by a lease.
     fn is_due(&self, now_ns: u64) -> bool {
         let wait_ms = if self.dictionary.len() > self.sweep_above { KEY_TEXT_LEASE_MS } else { SWEEP_IDLE_MS };
         !self.dictionary.is_empty() && now_ns >= self.swept_ns + wait_ms * NS_PER_MS
     }
 }
 
-/// What the dictionaries borrow from the node.
+/// The parts of the node that the dictionaries borrow.
 pub(crate) struct Context<'a> {
     pub now: Now,
     /// Whether a set is being recovered. Its dictionaries may not be loaded yet.
@@ -97,22 +98,22 @@ impl Context<'_> {
 
 #[derive(Debug)]
 pub(crate) struct Dictionaries {
-    all: BTreeMap<ShardId, Kept>,
+    all: BTreeMap<ShardId, ShardTexts>,
     bytes: u64,
     budget_bytes: u64,
     collisions: u64,
     full: u64,
     /// The shard that the current pass of sweeps has reached.
     cursor: Option<ShardId>,
-    /// Whether its snapshot is awaited.
+    /// Whether the snapshot of the shard at the cursor is awaited.
     is_sweeping: bool,
-    look_ns: u64,
+    check_ns: u64,
 }
 
 impl Default for Dictionaries {
     fn default() -> Self {
         let (all, budget_bytes) = (BTreeMap::new(), KEY_TEXT_BYTES_DEFAULT);
-        Self { all, bytes: 0, budget_bytes, collisions: 0, full: 0, cursor: None, is_sweeping: false, look_ns: 0 }
+        Self { all, bytes: 0, budget_bytes, collisions: 0, full: 0, cursor: None, is_sweeping: false, check_ns: 0 }
     }
 }
 
@@ -137,7 +138,7 @@ impl Dictionaries {
         self.bytes -= self.all.remove(&shard).map_or(0, |kept| kept.dictionary.bytes() as u64);
         if !dictionary.is_empty() {
             self.bytes += dictionary.bytes() as u64;
-            self.all.insert(shard, Kept::new(dictionary, epoch, now_ns));
+            self.all.insert(shard, ShardTexts::new(dictionary, epoch, now_ns));
         }
     }
 
@@ -165,7 +166,7 @@ impl Dictionaries {
         is_renewal: bool,
         now_ns: u64,
     ) -> Option<Refusal> {
-        let kept = self.all.entry(shard).or_insert_with(|| Kept::new(Dictionary::default(), epoch, now_ns));
+        let kept = self.all.entry(shard).or_insert_with(|| ShardTexts::new(Dictionary::default(), epoch, now_ns));
         match kept.dictionary.touch(key, text) {
             Found::Same => None,
             Found::Other => {
@@ -191,7 +192,7 @@ impl Dictionaries {
         if !self.is_sweeping || self.cursor != Some(shard) {
             return;
         }
-        (self.is_sweeping, self.look_ns) = (false, now_ns + SWEEP_GAP_MS * NS_PER_MS);
+        (self.is_sweeping, self.check_ns) = (false, now_ns + SWEEP_GAP_MS * NS_PER_MS);
         let Some(kept) = self.all.get_mut(&shard) else { return };
         kept.swept_ns = now_ns;
         let Some(rows) = rows else { return };
@@ -209,7 +210,7 @@ impl Dictionaries {
     }
 
     pub fn due_ns(&self) -> Option<u64> {
-        (!self.all.is_empty()).then_some(self.look_ns)
+        (!self.all.is_empty()).then_some(self.check_ns)
     }
 }
 
@@ -219,7 +220,7 @@ impl Dictionaries {
         self.budget_bytes = bytes;
     }
 
-    /// What the dictionaries hold and have refused.
+    /// The size of the dictionaries, and the counts of refused texts.
     #[must_use]
     pub fn stats(&self) -> KeyTextStats {
         let Dictionaries { ref all, bytes, budget_bytes, collisions, full, .. } = *self;
@@ -234,7 +235,7 @@ impl Dictionaries {
         let mut frame = cx.effects.spare_frame();
         match request {
             Request::Name { id, set, is_renewal, list, .. } => {
-                // As for a set that does not exist.
+                // A client without access gets the answer for a set that does not exist.
                 let set = if cx.links.may_send(link, set) { set } else { SetId::NONE };
                 Response::Named { id, refused: self.name_keys(set, list, is_renewal, cx) }.encode(&mut frame);
             }
@@ -284,7 +285,7 @@ impl Dictionaries {
         if self.due_ns().is_none_or(|due_ns| now_ns < due_ns) {
             return false;
         }
-        self.look_ns = now_ns + LOOK_MS * NS_PER_MS;
+        self.check_ns = now_ns + CHECK_INTERVAL_MS * NS_PER_MS;
         if self.is_sweeping && self.cursor.is_some_and(|shard| cx.scans.is_exporting(shard, cx.residence)) {
             return false;
         }

@@ -107,13 +107,13 @@ impl Ledger {
         self.lost.iter().sum()
     }
 
-    /// What came into the agent and was not given back.
+    /// The messages that came into the agent and were not given back.
     #[must_use]
     pub fn arrived(&self) -> u64 {
         self.client_in + self.node_in + self.egress_in + self.timers_captured - self.taken_back
     }
 
-    /// What became of it. Equal to [`Ledger::arrived`], always (C7).
+    /// The messages that have left the agent or are still in it. This always equals [`Ledger::arrived`] (C7).
     #[must_use]
     pub fn accounted(&self) -> u64 {
         self.ingress_done
@@ -127,22 +127,22 @@ impl Ledger {
     }
 }
 
-/// What the agent has given to one device and taken from it, in messages: with the counters of its workers it says what was lost with it
-/// (C7).
+/// The messages that the agent has given to one device and taken from it. With the counters of the device's workers,
+/// they tell how many were lost with it (C7).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeviceAccount {
-    /// Messages that its workers were done with: the device's part of [`Ledger::ingress_done`].
+    /// Messages that the device's workers have finished: the device's part of [`Ledger::ingress_done`].
     pub ingress_done: u64,
-    /// Messages that were taken from its egress: its part of [`Ledger::egress_in`].
+    /// Messages that were taken from the device's egress: its part of [`Ledger::egress_in`].
     pub egress_in: u64,
-    /// Its part of [`Ledger::timers_captured`].
+    /// The device's part of [`Ledger::timers_captured`].
     pub timers_captured: u64,
-    /// Its part of [`Ledger::timers_restored`].
+    /// The device's part of [`Ledger::timers_restored`].
     pub timers_restored: u64,
 }
 
 impl DeviceAccount {
-    /// Adds another device's.
+    /// Adds another device's counts.
     pub fn add(&mut self, other: &Self) {
         self.ingress_done += other.ingress_done;
         self.egress_in += other.egress_in;

@@ -28,7 +28,7 @@
 //! | `admission` | Messages that arrive: admit, enqueue, record |
 //! | `egress` | Messages, replies and NACKs that leave a device |
 //!
-//! **The shell's loop.** The shell reports events with `handle_*`, in the order in which they happen. It then calls
+//! **The shell's loop.** The *shell* is the code that does the I/O: the agent, or a test. It reports events with `handle_*`, in the order in which they happen. It then calls
 //! [`NodeProto::poll_ingress`] for each device and [`NodeProto::poll_action`] until nothing is left, and waits until
 //! [`NodeProto::poll_timeout`]. Correctness depends on three rules:
 //!
@@ -79,16 +79,16 @@ mod node;
 mod producers;
 mod replies;
 mod residence;
+mod round_robin;
 mod scans;
 pub mod telemetry;
 mod topics;
 mod trunks;
-mod turns;
 mod validation;
 mod worker_queue;
 
 pub use action::{Action, RestoreTimers};
-pub use borders::Trespass;
+pub use borders::AccessDenial;
 pub use buffers::RunStats;
 pub use config::{DeviceConfig, NodeConfig};
 pub use durability::Captured;
@@ -98,7 +98,7 @@ pub use key_texts::KeyTextStats;
 pub use ledger::{DeviceAccount, Ledger};
 pub use node::NodeProto;
 pub use producers::ProducerStats;
+pub use round_robin::RoundRobin;
 pub use scans::ShardRows;
 pub use topics::{Stall, TopicStats};
 pub use trunks::TrunkStats;
-pub use turns::Turns;

@@ -16,12 +16,12 @@ pub(crate) const RUNAWAY_MS: u64 = 10_000;
 /// A node's memory for the texts of keys until it is told another. At the bound new texts are refused.
 pub(crate) const KEY_TEXT_BYTES_DEFAULT: u64 = 1 << 30;
 
-/// How long a hold ([`ringfleet_abi::RouteTarget::Hold`]) goes on while nothing is handled of what it waits for. Then it ends.
-pub(crate) const HOLD_STILL_MS: u64 = 25;
-/// The first pause after a hold that ended so, or was too long; each further one in a row is twice as long.
-pub(crate) const HOLD_PAUSE_MS_FIRST: u64 = 50;
-/// The longest pause between two holds.
-pub(crate) const HOLD_PAUSE_MS_MAX: u64 = 5_000;
+/// How long a hold ([`ringfleet_abi::RouteTarget::Hold`]) goes on while none of the messages that it waits for is handled. Then it ends.
+pub(crate) const HOLD_STALL_MS: u64 = 25;
+/// The first backoff after a hold that stalled or lasted too long; each further one in a row is twice as long.
+pub(crate) const HOLD_BACKOFF_MS_FIRST: u64 = 50;
+/// The longest backoff between two holds.
+pub(crate) const HOLD_BACKOFF_MS_MAX: u64 = 5_000;
 
 /// About the bytes of a migrating shard that a device captures or restores at a time. Such a piece stays in the CPU's cache.
 pub(crate) const TRANSFER_PIECE_BYTES: u32 = 1 << 20;
@@ -33,26 +33,26 @@ pub(crate) const TRANSFER_WINDOW_BYTES: usize = 2 << 20;
 pub(crate) const MIGRATION_STALL_MS: u64 = 10_000;
 /// How long a loaded shard waits for the rest of its batch before it commits without them.
 pub(crate) const COMMIT_DELAY_MS: u64 = 100;
-/// The same for the reports that an end is prepared or done. No shard is paused for these.
+/// How long the report that an end is prepared or done waits for the rest of its batch. No shard is paused for these reports.
 pub(crate) const REPORT_DELAY_MS: u64 = 20;
 /// How long a batch that makes no progress keeps the next one waiting.
 pub(crate) const TURN_IDLE_MS: u64 = 50;
 /// How long a running shard waits for its turn to leave. Then it pauses whatever else is under way.
 pub(crate) const TURN_WAIT_MS_MAX: u64 = 2_000;
-/// The rest that a node takes after a migration, for each message that it has taken in meanwhile.
-pub(crate) const REST_NS_PER_MESSAGE: u64 = 8_000;
-/// The longest rest, in multiples of the time that the migration took. So migrations get at least a fifth of a busy node's time.
-pub(crate) const REST_FACTOR_MAX: u64 = 4;
-/// The longest rest after any migrations.
-pub(crate) const REST_MS_MAX: u64 = 1_000;
+/// The cooldown of a node after a migration, for each message that it has taken in meanwhile.
+pub(crate) const COOLDOWN_NS_PER_MESSAGE: u64 = 8_000;
+/// The longest cooldown, in multiples of the time that the migration took. So migrations get at least a fifth of a busy node's time.
+pub(crate) const COOLDOWN_FACTOR_MAX: u64 = 4;
+/// The longest cooldown after any migrations.
+pub(crate) const COOLDOWN_MS_MAX: u64 = 1_000;
 /// How long a device's ingress waits for the assignments of a new set. Then its routes are committed without them.
-pub(crate) const NEW_SET_PATIENCE_MS: u64 = 5;
-/// How much longer it waits for the flush of those routes.
-pub(crate) const NEW_SET_FLUSH_MS: u64 = ringfleet_abi::limits::HOLD_MS_MAX - NEW_SET_PATIENCE_MS;
+pub(crate) const NEW_SET_TIMEOUT_MS: u64 = 5;
+/// How much longer a device's ingress waits for the flush of a new set's routes.
+pub(crate) const NEW_SET_FLUSH_MS: u64 = ringfleet_abi::limits::HOLD_MS_MAX - NEW_SET_TIMEOUT_MS;
 /// How long a move, a checkpoint or a deletion waits for messages in a worker's ingress. Then the node takes that ingress back.
-pub(crate) const INGRESS_PATIENCE_MS: u64 = 250;
-/// How long they wait for a flush of a device's rings. Then the device returns what is in them.
-pub(crate) const RINGS_PATIENCE_MS: u64 = 1_000;
+pub(crate) const INGRESS_TIMEOUT_MS: u64 = 250;
+/// How long a move, a checkpoint or a deletion waits for a flush of a device's rings. Then the device returns what is in them.
+pub(crate) const RINGS_TIMEOUT_MS: u64 = 1_000;
 /// Interval between attempts to restore a shard that this node owns and its device refused.
 pub(crate) const MIGRATION_RETRY_MS: u64 = 100;
 
@@ -60,7 +60,7 @@ pub(crate) const MIGRATION_RETRY_MS: u64 = 100;
 pub(crate) const TRUNK_LAG_MS: u64 = 20;
 /// See [`TRUNK_LAG_MS`].
 pub(crate) const TRUNK_LAG_ROWS: u64 = 8 << 10;
-/// Or when it keeps any back for this long, however steadily it works.
+/// A worker is also taken off a trunk when it has kept any acknowledgement back for this long, however steadily it works.
 pub(crate) const TRUNK_LAG_MS_MAX: u64 = 250;
 /// A link waits for a crowded worker until other workers have been idle for about this long, a third of the time or more.
 pub(crate) const TRUNK_STARVED_MS: u64 = 30;
@@ -69,7 +69,7 @@ pub(crate) const TRUNK_IDLE_MS: u64 = 10_000;
 
 /// A fast worker may have as many as it has finished in this time, so that its senders seldom meet `Busy` and its backoff.
 pub(crate) const PENDING_PERIOD_NS: u64 = 32_000_000;
-/// And at most so many times `PENDING_WORKER_MAX`.
+/// The most that a fast worker may have pending, in multiples of the configured bound.
 pub(crate) const PENDING_STRETCH_MAX: usize = 16;
 /// Sources that one agent remembers. Beyond it a new one gets `Busy`, a new client already beyond half of it.
 pub(crate) const SOURCES_MAX: usize = 64 << 10;
@@ -78,7 +78,7 @@ pub(crate) const SOURCES_MAX: usize = 64 << 10;
 pub(crate) const FILTERS_MAX: usize = 1 << 20;
 /// Expired sessions remembered one by one; older ones are covered by a floor.
 pub(crate) const TOMBSTONES_MAX: usize = 64 << 10;
-/// Frames of one link that wait for a younger view or for the own lease. One more is a protocol error: the shell asks
+/// Frames of one link that wait for a newer view or for the own lease. One more is a protocol error: the shell asks
 /// [`crate::NodeProto::can_read_data`] before each.
 pub(crate) const HELD_FRAMES_MAX: usize = 16;
 /// Data frames that the shell takes from one link in one turn. The rest waits for the next turn.
@@ -86,19 +86,21 @@ pub(crate) const LINK_FRAMES_PER_TURN: usize = 8;
 /// How long a frame waits for the view that its sender has seen before the link is closed.
 pub(crate) const VIEW_WAIT_MS_MAX: u64 = 5_000;
 
-/// The first pause between two attempts to connect to a peer; each further one in a row is twice as long.
+/// The first backoff between two attempts to connect to a peer; each further one in a row is twice as long.
 pub(crate) const CONNECT_MS_FIRST: u64 = 10;
-/// The longest pause between two attempts to connect.
+/// The longest backoff between two attempts to connect.
 pub(crate) const CONNECT_MS_MAX: u64 = 500;
 /// An acknowledgement that only says "accepted" waits so long for one that says more.
 pub(crate) const ACCEPTED_DELAY_NS: u64 = 5_000_000;
-/// It does not wait once so many messages have been accepted, because their sender's window needs it.
-pub(crate) const ACCEPTED_UNTOLD_MAX: u64 = 1024;
+/// An acknowledgement is not delayed once so many messages have been accepted, because their sender's window needs it.
+pub(crate) const ACCEPTED_UNACKED_MAX: u64 = 1024;
 /// Frame buffers kept for reuse.
 pub(crate) const SPARE_FRAMES_MAX: usize = 64;
 
-const _: () = assert!(REST_MS_MAX < TURN_WAIT_MS_MAX && TURN_WAIT_MS_MAX < MIGRATION_STALL_MS, "a wait is no stall");
+const _: () =
+    assert!(COOLDOWN_MS_MAX < TURN_WAIT_MS_MAX && TURN_WAIT_MS_MAX < MIGRATION_STALL_MS, "a wait is no stall");
 const _: () = assert!(MEMBERS_MAX * 2 <= SOURCES_MAX / 2, "nodes, and their last incarnations, always find room");
-const _: () = assert!(BACKOFF_MS_FIRST < HOLD_STILL_MS, "a hold outlasts a worker that is busy for once");
-const _: () = assert!(HOLD_STILL_MS < ringfleet_abi::limits::HOLD_MS_MAX && HOLD_PAUSE_MS_FIRST <= HOLD_PAUSE_MS_MAX);
+const _: () = assert!(BACKOFF_MS_FIRST < HOLD_STALL_MS, "a hold outlasts a worker that is busy for once");
+const _: () =
+    assert!(HOLD_STALL_MS < ringfleet_abi::limits::HOLD_MS_MAX && HOLD_BACKOFF_MS_FIRST <= HOLD_BACKOFF_MS_MAX);
 const _: () = assert!(CONNECT_MS_FIRST <= CONNECT_MS_MAX);

@@ -15,7 +15,7 @@ use ringfleet_proto::wire::PROTOCOL_MIN;
 use ringfleet_proto::wire::producers::Marks;
 
 use crate::action::Action;
-use crate::borders::{Borders, Visitor};
+use crate::borders::{Borders, ClientScope};
 use crate::effects::Effects;
 use crate::error::ProtocolError;
 use crate::limits::{CONNECT_MS_FIRST, CONNECT_MS_MAX, HELD_FRAMES_MAX, VIEW_WAIT_MS_MAX};
@@ -26,17 +26,17 @@ pub(crate) struct Link {
     /// The version of the data protocol that both ends agreed on.
     pub version: u16,
     pub role: Role,
-    /// Of a client.
-    pub visitor: Visitor,
-    /// Whether the log says that its version is too old for what actors send.
+    /// The peer's scope, if it is a client.
+    pub client_scope: ClientScope,
+    /// Whether the log has warned that the link's version is too old for the messages of actors.
     pub warned: bool,
-    /// Frames that wait for a younger view or for the own lease, in order.
+    /// Frames that wait for a newer view or for the own lease, in order.
     held: VecDeque<Vec<u8>>,
     /// When a link whose first frame waits for a view is given up.
     held_until_ns: u64,
     /// A begun frame of replies.
     pub replies: Vec<u8>,
-    /// Those of the next frame of messages, if that is a producer's.
+    /// The marks of the next frame of messages, if that frame is a producer's.
     pub marks: Option<Marks>,
 }
 
@@ -56,24 +56,24 @@ struct Dial {
     addr: String,
     /// When to connect; `None` while connecting or connected.
     at_ns: Option<u64>,
-    pause_ms: u64,
+    backoff_ms: u64,
 }
 
 impl Dial {
-    fn pause(&mut self, now: Now) {
-        self.pause_ms = Backoff::new(CONNECT_MS_FIRST, CONNECT_MS_MAX).after(self.pause_ms);
-        self.at_ns = Some(now.mono_ns + self.pause_ms * NS_PER_MS);
+    fn back_off(&mut self, now: Now) {
+        self.backoff_ms = Backoff::new(CONNECT_MS_FIRST, CONNECT_MS_MAX).after(self.backoff_ms);
+        self.at_ns = Some(now.mono_ns + self.backoff_ms * NS_PER_MS);
     }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     all: IdMap<u64, Link>,
-    /// By incarnation.
+    /// The current link to each node, by incarnation.
     nodes: IdMap<u64, LinkId>,
-    /// By session.
+    /// The current link to each client, by session.
     clients: IdMap<u32, LinkId>,
-    /// By incarnation.
+    /// The nodes that this node dials, by incarnation.
     dials: IdMap<u64, Dial>,
     /// How many links hold frames.
     holding: u32,
@@ -81,7 +81,7 @@ pub(crate) struct Links {
     members: IdMap<u64, ()>,
     /// The newest view that a peer has made this node ask for.
     asked_index: u64,
-    /// Which sets their clients reach.
+    /// The borders between tenants, which decide the sets that a link's client reaches.
     pub borders: Borders,
 }
 
@@ -114,7 +114,7 @@ impl Links {
     pub fn for_reply(&mut self, session: SessionId, reply: &Envelope) -> Option<(LinkId, &mut Link)> {
         let id = *self.clients.get(&session.0)?;
         let link = self.all.get_mut(&id.0)?;
-        self.borders.may_hear(&link.visitor, reply).then_some((id, link))
+        self.borders.may_hear(&link.client_scope, reply).then_some((id, link))
     }
 
     /// The connected sessions, in ascending order.
@@ -129,7 +129,7 @@ impl Links {
         self.get(link).map_or(PROTOCOL_MIN, |link| link.version)
     }
 
-    pub fn see_members(&mut self, view: &NodeView) {
+    pub fn adopt_members(&mut self, view: &NodeView) {
         self.members = view.members.iter().map(|member| (member.incarnation, ())).collect();
     }
 
@@ -174,7 +174,7 @@ impl Links {
             peer,
             version,
             role: Role::Client,
-            visitor: self.borders.visitor(scope),
+            client_scope: self.borders.client_scope(scope),
             warned: false,
             held: VecDeque::new(),
             held_until_ns: 0,
@@ -190,7 +190,7 @@ impl Links {
             PeerIdentity::Node { incarnation, .. } => {
                 self.nodes.insert(incarnation.0, id);
                 if let Some(dial) = self.dials.get_mut(&incarnation.0) {
-                    (dial.at_ns, dial.pause_ms) = (None, 0);
+                    (dial.at_ns, dial.backoff_ms) = (None, 0);
                 }
             }
             PeerIdentity::Client { session } => _ = self.clients.insert(session.0, id),
@@ -218,7 +218,7 @@ impl Links {
     /// Schedules another dial of a node that has no link, with exponential backoff.
     pub fn redial(&mut self, now: Now, incarnation: Incarnation) {
         if let Some(dial) = self.dials.get_mut(&incarnation.0).filter(|_| !self.nodes.contains_key(&incarnation.0)) {
-            dial.pause(now);
+            dial.back_off(now);
         }
     }
 
@@ -231,7 +231,7 @@ impl Links {
             }
             let is_connected = self.nodes.contains_key(&member.incarnation);
             let at_ns = (!is_connected).then_some(now.mono_ns);
-            let dial = Dial { node: member.node_id(), addr: member.data_addr.clone(), at_ns, pause_ms: 0 };
+            let dial = Dial { node: member.node_id(), addr: member.data_addr.clone(), at_ns, backoff_ms: 0 };
             self.dials.insert(member.incarnation, dial);
         }
     }
@@ -320,7 +320,7 @@ impl Links {
 impl Links {
     /// Whether the client may see a set's states, keys and producers. A denial is noted for the audit log.
     pub fn may_read(&mut self, id: LinkId, set: SetId) -> bool {
-        let is_allowed = self.get(id).is_some_and(|link| self.borders.may_read(&link.visitor, set));
+        let is_allowed = self.get(id).is_some_and(|link| self.borders.may_read(&link.client_scope, set));
         if !is_allowed {
             self.borders.deny(id, "read", set);
         }
@@ -330,7 +330,7 @@ impl Links {
     /// Whether the client may send to a set, which is its tenant's or granted to it. A denial is noted for the audit log.
     #[inline]
     pub fn may_send(&mut self, id: LinkId, set: SetId) -> bool {
-        let is_allowed = self.get(id).is_some_and(|link| self.borders.may_send(&link.visitor, set));
+        let is_allowed = self.get(id).is_some_and(|link| self.borders.may_send(&link.client_scope, set));
         if !is_allowed {
             self.borders.deny(id, "tell", set);
         }
@@ -339,6 +339,6 @@ impl Links {
 
     /// Whether the set belongs to another tenant, which has granted it to the client's.
     pub fn is_guest(&self, id: LinkId, set: SetId) -> bool {
-        self.get(id).is_some_and(|link| self.borders.is_guest(&link.visitor, set))
+        self.get(id).is_some_and(|link| self.borders.is_guest(&link.client_scope, set))
     }
 }

@@ -17,7 +17,7 @@ use ringfleet_proto::wire::producers::{Mark, Status, read_mark};
 
 use crate::inbound::{FilterId, Inbound};
 use crate::residence::{Resident, keeps_state};
-use crate::worker_queue::{QueuedRun, What};
+use crate::worker_queue::{QueuedRun, RunKind};
 
 /// A page of a list ends with the entry that exceeds this.
 const PAGE_BYTES: usize = 32 << 10;
@@ -37,7 +37,7 @@ pub struct ProducerStats {
 
 /// The producer of a run, and the mark of each of its envelopes.
 #[derive(Clone, Copy)]
-pub(crate) struct Produced<'a> {
+pub(crate) struct ProducerMarks<'a> {
     pub name: &'a str,
     /// `None` if the producer sent too few.
     pub marks: Option<&'a [Mark]>,
@@ -53,7 +53,7 @@ struct Accepted {
 }
 
 #[derive(Debug)]
-struct Kept {
+struct ShardProducers {
     table: Table,
     /// An epoch in which the shard had the state that the positions describe.
     epoch: Epoch,
@@ -62,7 +62,7 @@ struct Kept {
 
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
-    shards: BTreeMap<ShardId, Kept>,
+    shards: BTreeMap<ShardId, ShardProducers>,
     records: u64,
     repeats: u64,
     fenced: u64,
@@ -78,7 +78,7 @@ impl Producers {
     pub fn replace(&mut self, shard: ShardId, epoch: Epoch, table: Table) {
         self.shards.remove(&shard);
         if !table.entries().is_empty() {
-            self.shards.insert(shard, Kept { table, epoch, accepted: Vec::new() });
+            self.shards.insert(shard, ShardProducers { table, epoch, accepted: Vec::new() });
         }
     }
 
@@ -93,16 +93,16 @@ impl Producers {
     }
 
     /// Whether a run is of its name's holder. A later generation would continue behind messages that may be lost.
-    pub fn admits(&mut self, source: Source, run: &RunHeader, produced: Produced<'_>) -> bool {
+    pub fn admits(&mut self, source: Source, run: &RunHeader, producer: ProducerMarks<'_>) -> bool {
         let Source::Client(session) = source else { return false };
-        let is_held = self.held_by(run.shard, produced.name, session).is_some();
+        let is_held = self.held_by(run.shard, producer.name, session).is_some();
         self.fenced += u64::from(!is_held);
-        is_held && run.generation == 1 && produced.marks.is_some()
+        is_held && run.generation == 1 && producer.marks.is_some()
     }
 
-    /// For each envelope of a run, whether the shard has applied its record. `None` if it has none from the `skip`-th on.
-    pub fn repeats(&self, shard: ShardId, produced: Produced<'_>, skip: usize) -> Option<Vec<bool>> {
-        let (marks, positions) = (produced.marks?, &self.shards.get(&shard)?.table.entry(produced.name)?.positions);
+    /// Whether the shard has applied the record of each envelope of a run. `None` if it has applied none from the `skip`-th on.
+    pub fn repeats(&self, shard: ShardId, producer: ProducerMarks<'_>, skip: usize) -> Option<Vec<bool>> {
+        let (marks, positions) = (producer.marks?, &self.shards.get(&shard)?.table.entry(producer.name)?.positions);
         let mut looked_up = None;
         let mut is_applied = |mark: &Mark| {
             let (partition, position) = read_mark(mark);
@@ -116,11 +116,11 @@ impl Producers {
     }
 
     /// Keeps the marks of a run that was accepted from its `skip`-th envelope on.
-    pub fn accept(&mut self, run: &RunHeader, filter: FilterId, skip: u32, produced: Produced<'_>) {
-        let Some((kept, marks)) = self.shards.get_mut(&run.shard).zip(produced.marks) else { return };
+    pub fn accept(&mut self, run: &RunHeader, filter: FilterId, skip: u32, producer: ProducerMarks<'_>) {
+        let Some((kept, marks)) = self.shards.get_mut(&run.shard).zip(producer.marks) else { return };
         let first_seq = run.first_seq + u64::from(skip);
         let at = kept.accepted.iter().position(|it| it.filter == filter).unwrap_or_else(|| {
-            kept.accepted.push(Accepted { name: produced.name.to_owned(), filter, first_seq, marks: VecDeque::new() });
+            kept.accepted.push(Accepted { name: producer.name.to_owned(), filter, first_seq, marks: VecDeque::new() });
             kept.accepted.len() - 1
         });
         let accepted = &mut kept.accepted[at];
@@ -141,7 +141,7 @@ impl Producers {
         let count = accepted.marks.len().min((run.first_seq + executed).saturating_sub(accepted.first_seq) as usize);
         accepted.first_seq += count as u64;
         let (mut marks, mut positions) = (accepted.marks.drain(..count).peekable(), Positions::new());
-        let counter = if run.what == What::Repeats { &mut self.repeats } else { &mut self.records };
+        let counter = if run.kind == RunKind::Repeats { &mut self.repeats } else { &mut self.records };
         while let Some(mark) = marks.next() {
             // The slots of a long message have the same mark.
             *counter += u64::from(marks.peek() != Some(&mark));
@@ -158,9 +158,10 @@ impl Producers {
         change.inspect(|change| _ = kept.table.merge(change))
     }
 
-    /// Returns the entry, once no message of an earlier holder can change it.
+    /// Gives a name to a new holder, and fences the earlier one. Returns the entry once no message of an earlier holder
+    /// can change it.
     pub fn claim(&mut self, resident: &Resident, claim: &Entry, inbound: &Inbound) -> Result<Entry, Status> {
-        let fresh = || Kept { table: Table::default(), epoch: resident.epoch, accepted: Vec::new() };
+        let fresh = || ShardProducers { table: Table::default(), epoch: resident.epoch, accepted: Vec::new() };
         let kept = self.shards.entry(resident.shard).or_insert_with(fresh);
         if kept.table.entry(&claim.name).is_some_and(|entry| entry.holder > claim.holder) {
             return Err(Status::Fenced);
@@ -175,7 +176,7 @@ impl Producers {
         kept.table.merge(&claim.with_positions(Positions::new())).cloned().ok_or(Status::Full)
     }
 
-    /// Returns the change.
+    /// Raises a holder's positions without messages. Returns the change.
     pub fn advance(&mut self, shard: ShardId, session: SessionId, to: Entry) -> Result<Entry, Status> {
         let change = self.held_by(shard, &to.name, session).ok_or(Status::Fenced)?.with_positions(to.positions);
         self.shards.get_mut(&shard).and_then(|kept| kept.table.merge(&change)).ok_or(Status::Fenced)?;
@@ -204,7 +205,7 @@ impl Producers {
         self.fenced += 1;
     }
 
-    /// What producers have, and have done.
+    /// The producers' names, and the counts of their records.
     #[must_use]
     pub fn stats(&self) -> ProducerStats {
         let Producers { ref shards, records, repeats, fenced } = *self;

@@ -23,7 +23,7 @@ const FAILING_SESSIONS_MAX: usize = 65_536;
 pub(crate) struct Replies {
     /// Links on which a frame of replies was begun.
     replying: Vec<LinkId>,
-    /// By session, for its next connection.
+    /// The failed tells of each session, for its next connection.
     failed_tells: BTreeMap<SessionId, FailedTells>,
 }
 

@@ -27,9 +27,9 @@ const IDLE_MS: [u64; 2] = [1_000, 30_000];
 
 /// The actors of a snapshot, by key.
 pub trait ShardRows: fmt::Debug + Send + Sync {
-    /// How many.
+    /// The number of actors.
     fn count(&self) -> usize;
-    /// One of them. All have states of one size.
+    /// The actor at an index. All actors have states of one size.
     fn row(&self, at: usize) -> StateRow<'_>;
 }
 
@@ -91,7 +91,7 @@ pub(crate) struct Scans {
     due_ns: Option<u64>,
 }
 
-/// What scans borrow from the node.
+/// The parts of the node that scans borrow.
 pub(crate) struct Context<'a> {
     pub now: Now,
     pub residence: &'a mut Residence,
@@ -153,7 +153,7 @@ impl Scans {
     pub fn handle_snapshot(&mut self, shard: ShardId, rows: Option<Box<dyn ShardRows>>, cx: &mut Context<'_>) {
         let asked = self.snapshots.remove(&shard);
         if let Some(slot) = asked.and_then(|asked| slot_of_snapshot(cx.residence, shard, asked)) {
-            cx.residence.settled(slot, 1, cx.effects);
+            cx.residence.sub_outstanding(slot, 1, cx.effects);
         }
         let waits = |scan: &&mut Scan| scan.shard == shard && scan.has_begun && scan.rows.is_none();
         if let Some(scan) = self.scans.iter_mut().find(waits) {

@@ -74,9 +74,9 @@ struct AskSample {
 #[derive(Debug, Default)]
 pub(crate) struct TrafficMeter {
     sets: IdMap<u16, SetMeter>,
-    /// By session and ask number.
+    /// The asks that are being timed, by session and ask number.
     samples: IdMap<u64, AskSample>,
-    /// By session: the one timed ask that is looked for in runs of replies, and since when.
+    /// The one timed ask of each session that is searched for in runs of replies, and since when.
     searched: IdMap<u32, (u64, u64)>,
     has_asked: bool,
     next_sweep_ns: u64,
@@ -107,7 +107,7 @@ impl TrafficMeter {
     pub fn asked_run(&mut self, now_ns: u64, set: u16, run: &Run) {
         self.has_asked = true;
         if run.layout().width(Column::Kind) > 0 {
-            // It may have tells too.
+            // The run may have tells too.
             return self.asked(now_ns, set, run.iter().filter(|it| it.flags().has(Flags::ASK)).map(|ask| ask.from_key));
         }
         let (meter, session) = (self.sets.entry(set).or_default(), (run.base.from_key >> 32) as u32);

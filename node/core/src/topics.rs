@@ -34,22 +34,22 @@ pub(crate) type TopicKey = (u16, u32);
 /// A subscriber with backpressure that holds clients back and reads nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stall {
-    /// The tag of its topic.
+    /// The tag of the subscriber's topic.
     pub topic: u32,
-    /// Its session.
+    /// The subscriber's session.
     pub session: SessionId,
     /// A set that publishes to the topic.
     pub publisher: Option<SetId>,
 }
 
-/// What topics show to operators. The totals count messages since this incarnation began.
+/// The counters of topics, for operators. The totals count messages since this incarnation began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicStats {
-    /// Published by actors of this node.
+    /// Messages that actors of this node have published.
     pub published: u64,
-    /// Sent, once for each subscriber.
+    /// Messages sent, once for each subscriber.
     pub sent: u64,
-    /// Reported as a gap, once for each subscriber.
+    /// Messages reported as a gap, once for each subscriber.
     pub skipped: u64,
     /// Subscriptions now.
     pub subscriptions: u64,
@@ -68,10 +68,10 @@ struct Cursor {
 
 #[derive(Debug)]
 struct Subscriber {
-    /// Its link, or when it expires.
+    /// The subscriber's link or, while it has none, when the subscription expires.
     link: Result<LinkId, u64>,
     skip: bool,
-    /// Whether its link takes packed frames.
+    /// Whether the subscriber's link takes packed frames.
     is_packed: bool,
     sent: Cursor,
     consumed: u64,
@@ -86,13 +86,13 @@ struct Topic {
     base: Cursor,
     /// The number of the next message.
     end: u64,
-    /// Where the view or the losses change. The first is at or before `base`.
+    /// The places in the log at which the view or the losses change. The first is at or before `base`.
     positions: VecDeque<Position>,
     publishers: Vec<SetId>,
-    /// Where a subscription that is new here starts at the earliest. What precedes may be a deleted tenant's (C11).
+    /// The earliest message at which a subscription that is new here starts. Earlier messages may be a deleted tenant's (C11).
     floor: u64,
     subscribers: BTreeMap<(SessionId, u64), Subscriber>,
-    /// While it causes backpressure: what its slowest subscriber has consumed, and since when.
+    /// The count that the slowest subscriber has consumed, and since when, while the topic causes backpressure.
     blocked: Option<(u64, u64)>,
 }
 
@@ -174,7 +174,7 @@ pub(crate) struct Topics {
     is_idle: bool,
     /// Devices lost so far. Each may have held messages of any topic.
     losses: u32,
-    /// Until when messages are kept without subscribers; set by the first view.
+    /// The time until which messages are kept without subscribers. The first view sets it.
     new_until_ns: u64,
     /// When a subscription or `new_until_ns` expires, or a subscriber counts as stalled.
     due_ns: Option<u64>,
@@ -205,7 +205,7 @@ impl Topics {
         self.topics.values_mut().for_each(|topic| _ = topic.slots.flatten());
     }
 
-    /// Books so many messages, and returns the log that the caller must add them to.
+    /// Counts so many messages, and returns the log that the caller must add them to.
     fn append(&mut self, tag: TopicKey, set: SetId, messages: u64) -> &mut Queue {
         self.stats.published += messages;
         let (view, losses) = (self.view, self.losses);
@@ -220,7 +220,8 @@ impl Topics {
         &mut topic.slots
     }
 
-    /// All that was published by shards which this view takes away has been handed over: the coordinator waited for that.
+    /// Adopts a view. The shards that it takes away have handed over all that they published, because the coordinator
+    /// waited for that.
     pub fn handle_view(&mut self, now_ns: u64, view: &NodeView, incarnation: u64) {
         if self.view == 0 {
             self.new_until_ns = now_ns + GRACE_NS;
@@ -236,7 +237,7 @@ impl Topics {
         }
     }
 
-    /// A device is lost with all that it held.
+    /// Notes that a device was lost, with any messages that it held.
     pub fn note_loss(&mut self) {
         (self.losses, self.is_dirty) = (self.losses.wrapping_add(1), true);
     }
@@ -288,7 +289,7 @@ impl Topics {
         }
     }
 
-    /// Drops what no subscriber needs, and what exceeds the limits. `budget` is the queue memory in slots.
+    /// Drops the messages that no subscriber needs, and those that exceed the limits. `budget` is the queue memory in slots.
     fn trim(&mut self, now_ns: u64, budget: usize) {
         let (lag, is_new) = (TOPIC_LAG_SLOTS.min(budget / 16), now_ns < self.new_until_ns);
         self.topics.retain(|_, topic| topic.end > 0 || !topic.subscribers.is_empty());

@@ -17,18 +17,18 @@ const CONTROL_FLAGS: [Flags; 2] = [Flags::MARKER, Flags::CONTROL];
 /// A shorter run is cheaper to expand than to pass on by reference.
 const SHARED_RUN_MIN: usize = 4;
 
-/// What all envelopes of a run have in common.
+/// Checks the envelopes of one run against the facts that they have in common.
 #[derive(Clone, Copy)]
-pub(crate) struct Gatekeeper {
+pub(crate) struct Validator {
     pub shard: ShardId,
     pub keys: KeySpace,
     pub shards: u16,
     pub session: Option<SessionId>,
     pub wall_ms: u64,
-    /// Whether it is a client whose version has only plain one-slot messages.
+    /// Whether the sender is a client whose version has only plain one-slot messages.
     pub is_old: bool,
     pub role: Role,
-    /// Whether it is a client of a tenant that the set is granted to.
+    /// Whether the sender is a client of a tenant that the set is granted to.
     pub is_guest: bool,
     /// The largest bulk message that the set's type handles and its worker's ingress ring holds.
     pub bulk_bytes_max: usize,
@@ -36,13 +36,13 @@ pub(crate) struct Gatekeeper {
     pub following: (usize, Result<(), DeadReason>),
 }
 
-impl Gatekeeper {
-    /// The signed columns of a run that may be passed on unread, and what its device has to check.
+impl Validator {
+    /// The columns of a run that may be passed on unread, with the link's session as their sender, and the guard for its device to check.
     ///
     /// A journal logs what was executed, so a journaled run must have no message that only its timestamp would stop. Its asks are
     /// expanded too, because the journal holds the reply to each.
     #[inline]
-    pub fn pass<'a>(&self, run: &Run<'a>, is_journaled: bool) -> Option<(Block<'a>, Guard)> {
+    pub fn check_packed<'a>(&self, run: &Run<'a>, is_journaled: bool) -> Option<(Block<'a>, Guard)> {
         let mut block = run.simple().filter(|block| block.rows() >= SHARED_RUN_MIN)?;
         let (base, width) = (block.base.envelope(), |column| block.layout.width(column));
         if check_ahead(base.stamp(), self.wall_ms).is_err() {
@@ -55,10 +55,10 @@ impl Gatekeeper {
             Some(_) => Flags::NONE,
         };
         if self.session.is_some() {
-            if !can_be_signed(block.base, block.layout) {
+            if !can_take_session(block.base, block.layout) {
                 return None;
             }
-            block.base = Base::of(&self.signed(base));
+            block.base = Base::of(&self.with_session(base));
         }
         let (keys, is_client) = (self.shard_keys(), self.session.is_some());
         Some((block, Guard { shard: self.shard, keys, flags: flags.with(Flags::TRACE), is_client }))
@@ -68,10 +68,10 @@ impl Gatekeeper {
         ShardKeys::new(self.keys, self.shards, self.shard.index)
     }
 
-    /// Checks a whole run without a decision per envelope. If it has only one-slot messages that [`Gatekeeper::admit`] would take,
+    /// Checks a whole run without a decision per envelope. If it has only one-slot messages that [`Validator::check_next`] would take,
     /// returns the union of their flags. Any other run must be checked one by one.
     #[inline]
-    pub fn screen(&self, envelopes: impl Iterator<Item = Envelope>) -> Option<Flags> {
+    pub fn check_all(&self, envelopes: impl Iterator<Item = Envelope>) -> Option<Flags> {
         let (keys, is_client) = (self.shard_keys(), self.session.is_some());
         let (mut union, mut is_valid) = (Envelope::default(), true);
         for envelope in envelopes {
@@ -87,17 +87,17 @@ impl Gatekeeper {
         (is_valid && check_ahead(union.stamp(), self.wall_ms).is_ok()).then_some(union.flags())
     }
 
-    /// C11: a client's envelope gets the name of its session, whatever it claims.
+    /// Writes the link's session into a client's envelope as its sender, whatever the envelope claims (C11).
     #[inline]
-    pub fn signed(&self, envelope: Envelope) -> Envelope {
-        self.session.map_or(envelope, |session| signed(envelope, session))
+    pub fn with_session(&self, envelope: Envelope) -> Envelope {
+        self.session.map_or(envelope, |session| with_session(envelope, session))
     }
 
-    /// Signs and checks the envelope at `at` of the run. All slots of a message get the same decision.
+    /// Checks the envelope at `at` of the run, and writes the session into it. All slots of a message get the same decision.
     #[inline]
-    pub fn admit(&mut self, envelope: &mut Envelope, run: &Run<'_>, at: usize) -> Result<(), DeadReason> {
+    pub fn check_next(&mut self, envelope: &mut Envelope, run: &Run<'_>, at: usize) -> Result<(), DeadReason> {
         let is_whole = self.following.0 > 0 || envelope.following_slots() == 0 || is_whole(run, at);
-        *envelope = self.signed(*envelope);
+        *envelope = self.with_session(*envelope);
         if self.following.0 > 0 {
             self.following.0 -= 1;
         } else if is_whole && !envelope.is_continuation() {
@@ -143,8 +143,8 @@ impl Gatekeeper {
     }
 }
 
-/// Signs the rows of a trunk, and gives them the guard of their set. Their keys are checked where they are divided among workers.
-pub(crate) fn sign_mixed(
+/// Writes the session into the rows of a trunk, and gives them the guard of their set. Their keys are checked where they are divided among workers.
+pub(crate) fn guard_trunk_rows(
     mut run: ringfleet_runs::Run,
     set: SetId,
     source: Source,
@@ -156,10 +156,12 @@ pub(crate) fn sign_mixed(
         Source::Client(_) => Flags::NONE,
     };
     if let Source::Client(session) = source {
-        if can_be_signed(run.base, run.layout()) {
-            run.base = Base::of(&signed(run.base.envelope(), session));
+        if can_take_session(run.base, run.layout()) {
+            run.base = Base::of(&with_session(run.base.envelope(), session));
         } else {
-            run = ringfleet_runs::Run::of(&run.iter().map(|envelope| signed(envelope, session)).collect::<Vec<_>>());
+            run = ringfleet_runs::Run::of(
+                &run.iter().map(|envelope| with_session(envelope, session)).collect::<Vec<_>>(),
+            );
         }
     }
     let (shard, is_client) = (ShardId::new(set, TRUNK), source.is_client());
@@ -168,13 +170,13 @@ pub(crate) fn sign_mixed(
 
 /// C11: no offset may reach the session, which is the upper half of the sender's key, or the sender's set.
 #[inline]
-fn can_be_signed(base: Base, layout: Layout) -> bool {
+fn can_take_session(base: Base, layout: Layout) -> bool {
     let highest = u128::from(base.from_key as u32) + (1 << (8 * layout.width(Column::Sender))) - 1;
     highest <= u32::MAX.into() && layout.width(Column::Sets) == 0
 }
 
 #[inline]
-fn signed(envelope: Envelope, session: SessionId) -> Envelope {
+fn with_session(envelope: Envelope, session: SessionId) -> Envelope {
     let from_key = u64::from(session.0) << 32 | envelope.from_key & u64::from(u32::MAX);
     Envelope { from_set: SetId::CLIENT.0, from_key, ..envelope }
 }
@@ -221,13 +223,13 @@ mod tests {
     }
 
     #[test]
-    fn a_run_passes_the_screen_if_and_only_if_each_envelope_is_plain_and_passes_its_check() {
+    fn a_whole_run_passes_if_and_only_if_each_envelope_is_plain_and_passes_its_check() {
         for (keys, index) in
             [(KeySpace::Hashed, 1), (KeySpace::Dense { count: 100 }, 1), (KeySpace::Dense { count: 100 }, 2)]
         {
             for session in [None, Some(SessionId(7))] {
                 let (shard, role) = (ShardId::new(SetId(1), ShardIndex(index)), Role::Client);
-                let keeper = Gatekeeper {
+                let validator = Validator {
                     shard,
                     keys,
                     shards: 3,
@@ -242,8 +244,12 @@ mod tests {
                 let to_key = keys.key_in(3, shard.index).expect("a key");
                 let good = Envelope { to_key, to_set: 1, from_set: 1, kind: 1, bits: 7, ..Envelope::default() };
                 for odd in variants(good) {
-                    let passes = odd.check().is_ok() && keeper.check(&keeper.signed(odd)).is_ok();
-                    assert_eq!(keeper.screen([good, odd, good].into_iter()), passes.then(|| odd.flags()), "{odd:?}");
+                    let passes = odd.check().is_ok() && validator.check(&validator.with_session(odd)).is_ok();
+                    assert_eq!(
+                        validator.check_all([good, odd, good].into_iter()),
+                        passes.then(|| odd.flags()),
+                        "{odd:?}"
+                    );
                 }
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ringfleet_abi::{Incarnation, NodeId};
-use ringfleet_node_core::{NodeProto, Turns};
+use ringfleet_node_core::{NodeProto, RoundRobin};
 use ringfleet_proto::{Lane, LinkId, Now};
 use tokio::sync::mpsc;
 
@@ -18,14 +18,14 @@ pub(super) struct Connections {
     events: mpsc::Receiver<LinkEvent>,
     dialler: Links,
     /// The order in which the links' data frames are read.
-    turns: Turns,
+    round_robin: RoundRobin,
     /// Buffers of sent frames, on their way back to the protocol.
     spares: Vec<Vec<u8>>,
 }
 
 impl Connections {
     pub fn new(dialler: Links, events: mpsc::Receiver<LinkEvent>) -> Self {
-        Self { links: BTreeMap::new(), events, dialler, turns: Turns::default(), spares: Vec::new() }
+        Self { links: BTreeMap::new(), events, dialler, round_robin: RoundRobin::default(), spares: Vec::new() }
     }
 
     pub fn get(&self, id: LinkId) -> Option<&Link> {
@@ -72,9 +72,9 @@ impl Connections {
 
     /// Gives the protocol the data frames that it has room for, round-robin. Returns whether there were any.
     pub fn take_frames(&mut self, now: Now, proto: &mut NodeProto) -> bool {
-        let mut turns = std::mem::take(&mut self.turns);
-        turns.begin(self.links.iter().filter(|(_, link)| !link.data.is_empty()).map(|(&id, _)| id));
-        let progress = turns.read(|id| {
+        let mut round_robin = std::mem::take(&mut self.round_robin);
+        round_robin.begin(self.links.iter().filter(|(_, link)| !link.data.is_empty()).map(|(&id, _)| id));
+        let progress = round_robin.read(|id| {
             if !proto.can_read_data(now, id) {
                 return false;
             }
@@ -82,7 +82,7 @@ impl Connections {
             self.handle_frame(now, id, Lane::Data, &frame, proto);
             true
         });
-        self.turns = turns;
+        self.round_robin = round_robin;
         progress
     }
 

@@ -133,7 +133,7 @@ impl Snapshots {
 
     /// Passes the accesses that the protocol has denied on to the audit log (C11).
     fn audit_denials(&self, from: &mut Sources<'_>) {
-        for denial in from.proto.take_trespasses() {
+        for denial in from.proto.take_denials() {
             if let Some(link) = from.connections.get(denial.link) {
                 self.shared.gate.note_trespass(&self.env, &link.credential(), denial.action, &denial.set);
             }

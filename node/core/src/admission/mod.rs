@@ -40,24 +40,24 @@ use crate::config::NodeConfig;
 use crate::dead_letters::DeadLetterLog;
 use crate::durability::Durable;
 use crate::effects::Effects;
-use crate::flow::Flow;
+use crate::flow::FlowControl;
 use crate::inbound::Inbound;
 use crate::key_texts::Dictionaries;
 use crate::lease::Lease;
 use crate::ledger::Ledger;
 use crate::links::Links;
 use crate::migration::Migrations;
-use crate::producers::{Produced, Producers};
+use crate::producers::{ProducerMarks, Producers};
 use crate::replies::{Replier, Replies};
 use crate::residence::Residence;
 use crate::telemetry::TrafficMeter;
 use crate::trunks::{RowAccounts, TrunkHandler, Trunks};
-use crate::validation::sign_mixed;
+use crate::validation::guard_trunk_rows;
 
 /// The limits that admission checks messages against.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// By type: the bytes of the longest message that the type handles.
+    /// The bytes of the longest message that each type handles, by type index.
     longest_messages: Vec<usize>,
 }
 
@@ -81,7 +81,7 @@ pub(crate) struct AdmissionHandler<'a> {
     pub config: &'a NodeConfig,
     pub admission: &'a Admission,
     pub lease: &'a Lease,
-    pub flow: &'a Flow,
+    pub flow: &'a FlowControl,
     pub backlog: &'a Backlog,
     pub migrations: &'a mut Migrations,
     pub links: &'a mut Links,
@@ -130,11 +130,11 @@ impl AdmissionHandler<'_> {
             }
             let refusals = run.joins.then(|| self.inbound.refusals());
             let count = run.header.count as usize;
-            let produced = marks.as_mut().map(|(name, rest)| Produced { name, marks: rest.split_off(..count) });
+            let producer = marks.as_mut().map(|(name, rest)| ProducerMarks { name, marks: rest.split_off(..count) });
             if let Err(refusal) = fencing.and_then(|()| self.check_access(sender, link, &run)) {
                 self.refuse(sender, &run.header, refusal);
             } else if !self.defer_for_durability(sender, &header, &run) {
-                self.deliver_run(sender, &run, produced, &mut frame);
+                self.deliver_run(sender, &run, producer, &mut frame);
             }
             if refusals.is_some_and(|before| before == self.inbound.refusals()) {
                 self.trunk_handler().attach(slot, &header, &run);
@@ -198,7 +198,8 @@ impl AdmissionHandler<'_> {
         let (Some(trunk), Some(block)) = (self.trunks.expecting(sender.slot, &run.header), block) else {
             return self.trunk_handler().refuse_run(sender.slot, &run.header);
         };
-        let rows = sign_mixed(self.buffers.share(frame, &block, 0..block.rows()), set, sender.source, run.may_ask());
+        let rows =
+            guard_trunk_rows(self.buffers.share(frame, &block, 0..block.rows()), set, sender.source, run.may_ask());
         let Self { now, config, durable, trunks, residence, inbound, effects, flow, traffic, ledger, .. } = self;
         let mut handler = TrunkHandler { now: *now, config, durable, trunks, residence, inbound, effects };
         handler.enqueue_run(trunk, run, rows, &mut RowAccounts { flow, traffic, ledger });

@@ -12,7 +12,7 @@ use crate::inbound::{busy, trunk_ack};
 use crate::replies::Replier;
 use crate::trunks::last_row;
 
-/// Why a whole run is refused.
+/// The reason to refuse a whole run.
 #[derive(Clone, Copy)]
 pub(super) enum Refusal {
     /// The sender sends the run again after a backoff.

@@ -17,11 +17,11 @@ use super::refusal::Refusal;
 use super::{AdmissionHandler, Sender};
 use crate::buffers::FrameBytes;
 use crate::inbound::Filtered;
-use crate::producers::Produced;
+use crate::producers::ProducerMarks;
 use crate::residence::{Resident, SetEntry, State};
 use crate::telemetry::TrafficMeter;
-use crate::validation::{Gatekeeper, first_ahead};
-use crate::worker_queue::{Owner, What};
+use crate::validation::{Validator, first_ahead};
+use crate::worker_queue::{RunKind, RunOwner};
 
 /// A run that has passed admission.
 struct Admitted<'r> {
@@ -29,12 +29,12 @@ struct Admitted<'r> {
     /// The session of a run from a client.
     session: Option<SessionId>,
     /// The marks of a run from a producer.
-    produced: Option<Produced<'r>>,
+    producer: Option<ProducerMarks<'r>>,
     set: SetEntry,
     device: DeviceIndex,
     worker: WorkerIndex,
     /// The channel, and the sequence number of the run's first new message.
-    owner: Owner,
+    owner: RunOwner,
     /// How many envelopes at the start of the run the channel has had before.
     duplicates: u32,
 }
@@ -46,7 +46,7 @@ impl Admitted<'_> {
     }
 }
 
-/// What a run has added to its worker's queue.
+/// The result of appending a run to its worker's queue.
 struct Enqueued {
     /// The index of the run's first envelope among those that wait for the worker.
     first: usize,
@@ -61,10 +61,10 @@ impl AdmissionHandler<'_> {
         &mut self,
         sender: Sender,
         run: &Run<'_>,
-        produced: Option<Produced<'_>>,
+        producer: Option<ProducerMarks<'_>>,
         frame: &mut FrameBytes<'_>,
     ) {
-        match self.admit(sender, run, produced) {
+        match self.admit(sender, run, producer) {
             Ok(Some(admitted)) => {
                 let enqueued = self.enqueue(&admitted, frame);
                 self.record(&admitted, &enqueued);
@@ -82,11 +82,11 @@ impl AdmissionHandler<'_> {
         &mut self,
         sender: Sender,
         run: &'r Run<'r>,
-        produced: Option<Produced<'r>>,
+        producer: Option<ProducerMarks<'r>>,
     ) -> Result<Option<Admitted<'r>>, Refusal> {
         let (slot, resident) = self.find_running_shard(sender, &run.header)?;
-        if let Some(produced) = produced {
-            self.check_producer(sender, run, produced)?;
+        if let Some(producer) = producer {
+            self.check_producer(sender, run, producer)?;
         }
         self.check_room(sender, &resident)?;
         let Filtered::Take { filter, skip: duplicates } = self.inbound.admit(sender.slot, &run.header) else {
@@ -95,9 +95,9 @@ impl AdmissionHandler<'_> {
         let Some(set) = self.residence.set(resident.shard.set) else { return Ok(None) };
         let session = if let Source::Client(session) = sender.source { Some(session) } else { None };
         let first_seq = self.inbound.next_seq(filter);
-        let owner = Owner { resident: slot, source: sender.slot, client: session.is_some(), filter, first_seq };
+        let owner = RunOwner { resident: slot, source: sender.slot, client: session.is_some(), filter, first_seq };
         let Resident { device, worker, .. } = resident;
-        Ok(Some(Admitted { run, session, produced, set, device, worker, owner, duplicates }))
+        Ok(Some(Admitted { run, session, producer, set, device, worker, owner, duplicates }))
     }
 
     /// The run's shard and its slot, if the shard runs here at the run's epoch (C2).
@@ -123,8 +123,8 @@ impl AdmissionHandler<'_> {
     }
 
     /// Refuses the records of a producer that no longer holds its name, or whose clock is too far ahead (C5, C6).
-    fn check_producer(&mut self, sender: Sender, run: &Run<'_>, produced: Produced<'_>) -> Result<(), Refusal> {
-        if !self.producers.admits(sender.source, &run.header, produced) {
+    fn check_producer(&mut self, sender: Sender, run: &Run<'_>, producer: ProducerMarks<'_>) -> Result<(), Refusal> {
+        if !self.producers.admits(sender.source, &run.header, producer) {
             return Err(Refusal::Lost(LostReason::SenderFenced));
         }
         // A dead letter would move the producer's position past the record, so the whole run waits.
@@ -161,28 +161,28 @@ impl AdmissionHandler<'_> {
     /// Validates the run's new messages and appends them to the worker's queue: all at once if possible, else one by one.
     #[inline]
     fn enqueue(&mut self, admitted: &Admitted<'_>, frame: &mut FrameBytes<'_>) -> Enqueued {
-        let Admitted { run, produced, device, worker, owner, duplicates, .. } = *admitted;
+        let Admitted { run, producer, device, worker, owner, duplicates, .. } = *admitted;
         let (validator, first) = (self.validator(admitted), self.residence.queue(device, worker).pending());
         let repeats =
-            produced.and_then(|produced| self.producers.repeats(run.header.shard, produced, duplicates as usize));
+            producer.and_then(|producer| self.producers.repeats(run.header.shard, producer, duplicates as usize));
         if repeats.is_none()
             && let Some(has_asks) = self.enqueue_all(admitted, &validator, frame)
         {
-            self.residence.queue_mut(device, worker).book(What::Messages, owner, admitted.count());
+            self.residence.queue_mut(device, worker).record_run(RunKind::Messages, owner, admitted.count());
             return Enqueued { first, has_asks, ends_with_dropped: false };
         }
         self.enqueue_each(admitted, validator, repeats.as_deref())
     }
 
     #[inline]
-    fn validator(&self, admitted: &Admitted<'_>) -> Gatekeeper {
+    fn validator(&self, admitted: &Admitted<'_>) -> Validator {
         let Admitted { run, session, ref set, device, worker, .. } = *admitted;
         let (shard, link) =
             (run.header.shard, session.and_then(|session| self.links.get(self.links.to_client(session)?)));
         let (is_old, role) = link.map_or((false, Role::Node), |link| (link.version < STREAMS_SINCE, link.role));
         let handled_bytes = set.type_index.and_then(|ty| self.admission.longest_messages.get(usize::from(ty)).copied());
         let ring_bytes = self.residence.queue(device, worker).bulk_bytes_max();
-        Gatekeeper {
+        Validator {
             shard,
             keys: set.keys,
             shards: set.shards,
@@ -190,7 +190,7 @@ impl AdmissionHandler<'_> {
             wall_ms: self.now.wall_ms,
             is_old,
             role,
-            is_guest: link.is_some_and(|link| link.visitor.tenant != self.links.borders.tenant_of(shard.set)),
+            is_guest: link.is_some_and(|link| link.client_scope.tenant != self.links.borders.tenant_of(shard.set)),
             bulk_bytes_max: handled_bytes.map_or(ring_bytes, |bytes| bytes.min(ring_bytes)),
             following: (0, Ok(())),
         }
@@ -203,19 +203,19 @@ impl AdmissionHandler<'_> {
     fn enqueue_all(
         &mut self,
         admitted: &Admitted<'_>,
-        validator: &Gatekeeper,
+        validator: &Validator,
         frame: &mut FrameBytes<'_>,
     ) -> Option<bool> {
         let (run, skip) = (admitted.run, admitted.duplicates as usize);
         let queue = self.residence.queue_mut(admitted.device, admitted.worker);
-        if let Some((block, guard)) = validator.pass(run, self.durable.is_journaled(run.header.shard.set))
-            && (admitted.produced.is_none() || may_be_records(&block))
+        if let Some((block, guard)) = validator.check_packed(run, self.durable.is_journaled(run.header.shard.set))
+            && (admitted.producer.is_none() || may_be_records(&block))
         {
             queue.push_run(self.buffers.share(frame, &block, skip..block.rows()).guarded(guard));
             return Some(run.may_ask());
         }
-        let flags = validator.screen(run.envelopes(skip))?;
-        queue.extend(run.envelopes(skip).map(|envelope| validator.signed(envelope)));
+        let flags = validator.check_all(run.envelopes(skip))?;
+        queue.extend(run.envelopes(skip).map(|envelope| validator.with_session(envelope)));
         Some(flags.has(Flags::ASK))
     }
 
@@ -225,7 +225,7 @@ impl AdmissionHandler<'_> {
     fn enqueue_each(
         &mut self,
         admitted: &Admitted<'_>,
-        mut validator: Gatekeeper,
+        mut validator: Validator,
         repeats: Option<&[bool]>,
     ) -> Enqueued {
         let Admitted { run, device, worker, mut owner, duplicates, .. } = *admitted;
@@ -237,11 +237,11 @@ impl AdmissionHandler<'_> {
             if validator.following.0 == 0 {
                 is_repeat = repeats.is_some_and(|repeats| repeats[at]);
             }
-            let checked = validator.admit(&mut envelope, run, at);
+            let checked = validator.check_next(&mut envelope, run, at);
             let queue = self.residence.queue_mut(device, worker);
             let dropped = match checked {
-                _ if is_repeat => What::Repeats,
-                Err(reason) => What::Dead(reason),
+                _ if is_repeat => RunKind::Repeats,
+                Err(reason) => RunKind::Dead(reason),
                 Ok(()) => {
                     has_asks |= envelope.flags().has(Flags::ASK);
                     queue.push(envelope);
@@ -250,17 +250,17 @@ impl AdmissionHandler<'_> {
                 }
             };
             if valid > 0 {
-                queue.book(What::Messages, owner, valid);
+                queue.record_run(RunKind::Messages, owner, valid);
                 owner.first_seq += u64::from(std::mem::take(&mut valid));
             }
-            queue.book(dropped, owner, 1);
+            queue.record_run(dropped, owner, 1);
             owner.first_seq += 1;
-            if let What::Dead(reason) = dropped {
+            if let RunKind::Dead(reason) = dropped {
                 self.reject(run.header.shard.set, &envelope, reason, validator.forbids(&envelope));
             }
         }
         if valid > 0 {
-            self.residence.queue_mut(device, worker).book(What::Messages, owner, valid);
+            self.residence.queue_mut(device, worker).record_run(RunKind::Messages, owner, valid);
         }
         Enqueued { first, has_asks, ends_with_dropped: valid == 0 }
     }
@@ -270,7 +270,7 @@ impl AdmissionHandler<'_> {
     /// Tells the meters, the duplicate filter, the producers' table, the journal and the ledger that the run is accepted.
     #[inline]
     fn record(&mut self, admitted: &Admitted<'_>, enqueued: &Enqueued) {
-        let Admitted { run, session, produced, device, worker, owner, duplicates, .. } = *admitted;
+        let Admitted { run, session, producer, device, worker, owner, duplicates, .. } = *admitted;
         let (now_ns, set, count) = (self.now.mono_ns, run.header.shard.set, admitted.count());
         let queue = self.residence.queue_mut(device, worker);
         queue.timer.arrived(now_ns, queue.accepted_total());
@@ -288,8 +288,8 @@ impl AdmissionHandler<'_> {
                 queue.pending_from(enqueued.first),
             );
         }
-        if let Some(produced) = produced {
-            self.producers.accept(&run.header, owner.filter, duplicates, produced);
+        if let Some(producer) = producer {
+            self.producers.accept(&run.header, owner.filter, duplicates, producer);
             // The flag is set only now, so that the journal has the records without it.
             queue.flag_records(enqueued.first);
         }
@@ -297,7 +297,7 @@ impl AdmissionHandler<'_> {
         self.ledger.accept(owner.client, count.into());
         // Dead letters and repeats have no position in the worker's ring, so no report of the worker may come to complete them.
         if enqueued.ends_with_dropped {
-            self.completion().finish_done(device, worker);
+            self.completion().complete_finished(device, worker);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! This node's part of a consistent checkpoint (C5).
+//! This node's part of a coordinated checkpoint (C5): a consistent cut with the channels' state, as in the Chandy-Lamport algorithm.
+//! The index of a view takes the place of its markers.
 //!
 //! From the view that shows a cut until the part is recorded, the node neither accepts messages for the group nor sends any to it.
 //! Afterwards it refuses nodes whose frames carry an older view. So a message that is handled before its receiver's cut was sent
@@ -38,7 +39,7 @@ pub(super) struct Cut {
 pub(super) type Upload = Box<PartUpload>;
 
 impl Group {
-    /// Whether it has served, and is closed for a stop, a deletion or another store.
+    /// Whether the group has served, and is closed for a stop, a deletion or another store.
     pub(super) fn is_closing(&self) -> bool {
         self.view.open.is_empty() && self.view.committed > 0
     }
@@ -47,7 +48,7 @@ impl Group {
         if self.is_closing() { FINAL_CUT_TIMEOUT_MS } else { CUT_TIMEOUT_MS }
     }
 
-    pub(super) fn see_cut(&mut self, before: u64, now: Now) {
+    pub(super) fn adopt_cut(&mut self, before: u64, now: Now) {
         let (id, committed, cutting) = (self.view.cut, self.view.committed, self.view.cutting);
         if id != before || !cutting {
             self.upload = None;

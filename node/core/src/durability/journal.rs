@@ -23,13 +23,13 @@ use crate::jobs::Job;
 use crate::key_texts::Dictionaries;
 use crate::ledger::Ledger;
 use crate::residence::{Residence, Resident};
-use crate::worker_queue::{QueuedRun, What};
+use crate::worker_queue::{QueuedRun, RunKind};
 
 /// Clients wait while this much of a group's journal is not durable.
 const PENDING_BYTES_MAX: u64 = 32 << 20;
 /// A journal that has grown by this much asks for a checkpoint, which bounds the time and memory of a replay.
 const LONG_BYTES: u64 = 256 << 20;
-/// What a slot counts for that at least, however well it is packed.
+/// The least that a slot counts towards [`LONG_BYTES`], however well it is packed.
 const SLOT_BYTES_MIN: u64 = 8;
 
 /// Messages of one client channel that a worker is not done with.
@@ -37,7 +37,7 @@ const SLOT_BYTES_MIN: u64 = 8;
 struct Accepted {
     session: u32,
     generation: u32,
-    /// Sequence numbers, including those of malformed messages.
+    /// How many sequence numbers are outstanding, including those of malformed messages.
     outstanding: u64,
     envelopes: Queue,
     /// The sequence numbers at which those begin that were refused as `shard_full`.
@@ -59,13 +59,13 @@ impl Accepted {
     }
 }
 
-/// One segment, and what waits for it.
+/// One segment, with the acknowledgements and replies that wait for it.
 #[derive(Debug, Default)]
 struct Batch {
     records: Vec<JournalRecord>,
-    /// One for each record; [`FilterId::NONE`] if that has no messages.
+    /// The acknowledgement of each record. Its filter is [`FilterId::NONE`] if the record has no messages.
     acks: Vec<(ShardId, FilterId, u64)>,
-    /// By packed shard id: the index of its last record. A replay needs the order within a shard only.
+    /// The index of each shard's last record, by packed shard id. A replay needs the order within a shard only.
     last_records: IdMap<u32, usize>,
     replies: Vec<Envelope>,
     /// Frames that answer producers.
@@ -133,7 +133,7 @@ impl Journal {
     fn log(&mut self, run: &QueuedRun, executed: u64, resident: &Resident, dictionaries: &mut Dictionaries) {
         let Some(accepted) = self.accepted.get_mut(&run.filter) else { return };
         let (shard, session, generation) = (resident.shard, accepted.session, accepted.generation);
-        let count = if run.what == What::Messages { run.count as usize } else { 0 };
+        let count = if run.kind == RunKind::Messages { run.count as usize } else { 0 };
         let kept = count.min(executed as usize);
         for part in accepted.envelopes.parts(0..count) {
             // A journaled run with asks is never packed.
@@ -169,7 +169,7 @@ impl Journal {
     /// Forgets a run that goes back to its client unseen. Such runs are always the newest of their channel.
     fn withdraw(&mut self, run: &QueuedRun) {
         let Some(accepted) = self.accepted.get_mut(&run.filter) else { return };
-        if run.what == What::Messages {
+        if run.kind == RunKind::Messages {
             let kept = accepted.envelopes.len() - run.count as usize;
             for part in accepted.envelopes.parts(kept..accepted.envelopes.len()) {
                 let Part::Plain(slots) = part else { continue };
@@ -190,7 +190,7 @@ impl Journal {
 }
 
 impl Group {
-    pub(super) fn see_writers(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn adopt_writers(&mut self, cx: &mut Context<'_>) {
         let stream = self.view.writers.iter().find(|stream| stream.incarnation == cx.residence.incarnation()).cloned();
         if stream.as_ref().map(|stream| stream.id) != self.journal.stream.as_ref().map(|stream| stream.id) {
             self.discard_journal(cx.ledger);
@@ -198,7 +198,7 @@ impl Group {
         }
     }
 
-    /// Forgets everything that is not durable. Its clients still have it.
+    /// Forgets the part of the journal that is not durable. The clients still have those messages.
     pub(super) fn discard_journal(&mut self, ledger: &mut Ledger) {
         ledger.lost[LostReason::ShardRestarted as usize] += std::mem::take(&mut self.journal).held_replies;
     }
@@ -262,7 +262,8 @@ impl Durable {
         }
     }
 
-    /// Like [`Inbound::done`], but a client of a journaled set is acknowledged later.
+    /// Acknowledges a finished run as [`Inbound::done`] does, or logs it if a client sent it to a journaled set.
+    /// Returns how many of its messages were executed.
     #[inline]
     pub fn acknowledge_done(
         &mut self,
@@ -376,7 +377,7 @@ impl Durable {
             self.jobs.push_back(Job::Append { stream: stream.clone(), records });
             return false;
         }
-        // These came after their asks were logged.
+        // These replies came after their asks were logged.
         let replies = std::mem::take(&mut journal.open.replies);
         self.release_replies(&mut journal.held_replies, &replies, cx);
         !replies.is_empty()

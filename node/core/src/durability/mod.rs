@@ -40,7 +40,7 @@ pub use self::retype::Captured;
 use self::retype::Retype;
 use self::shadow::Shadow;
 use crate::effects::Effects;
-use crate::flow::Flow;
+use crate::flow::FlowControl;
 use crate::inbound::{Inbound, busy};
 use crate::jobs::{GroupStats, Job};
 use crate::key_texts::Dictionaries;
@@ -61,9 +61,9 @@ enum Phase {
     Running,
     /// A cut waits until every shard is running.
     Waiting,
-    /// Workers finish what was accepted for the group; since then.
+    /// Workers finish the messages that were accepted for the group. The value is when that began.
     Settling(u64),
-    /// The devices halt and copy; since then.
+    /// The devices halt and copy. The value is when that began.
     Shadowing(u64),
     /// Workers finish the messages in their rings and queues.
     Draining(Flush),
@@ -96,12 +96,12 @@ struct Group {
     outbox: Outbox,
     /// Senders that were told to wait, with the generations of their channels.
     refused: BTreeMap<(ShardId, Source), u32>,
-    /// Whether some of them may be welcome now.
+    /// Whether some of the refused senders may be admitted now.
     may_invite: bool,
     problem: Option<String>,
-    /// Messages between its actors were lost, so no cut may be recorded before the next rollback.
+    /// Whether messages between the group's actors were lost, so no cut may be recorded before the next rollback.
     has_lost_messages: bool,
-    /// A recovery had no room for some of them: when to ask for that rollback, or `u64::MAX` once that is done.
+    /// When to ask for that rollback if a recovery had no room for some messages, or `u64::MAX` once that is done.
     retry_ns: Option<u64>,
     /// When the pause of a recorded cut began, until it has ended.
     paused_ns: Option<u64>,
@@ -124,7 +124,7 @@ impl Group {
         Job::Report { prefix: self.view.prefix.clone(), event }
     }
 
-    /// Reports a change of what keeps the group from running.
+    /// Reports the problem that keeps the group from running, if it has changed.
     fn set_problem(&mut self, reason: Option<String>) -> Option<Job> {
         (self.problem != reason).then(|| {
             self.problem.clone_from(&reason);
@@ -135,18 +135,18 @@ impl Group {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct SetRole {
-    /// The index of its group.
+    /// The index of the set's group.
     group: Option<usize>,
     is_journaled: bool,
 }
 
-/// What durability borrows from the node.
+/// The parts of the node that durability borrows.
 pub(crate) struct Context<'a> {
     pub now: Now,
     /// The bound of a worker's queue, which a replay respects.
     pub pending_worker_max: usize,
     /// A replay is subject to backpressure.
-    pub flow: &'a Flow,
+    pub flow: &'a FlowControl,
     /// Whether a migration controls a shard. A rollback or a change of type waits for that migration.
     pub is_migrating: &'a dyn Fn(ShardId) -> bool,
     pub residence: &'a mut Residence,
@@ -183,18 +183,18 @@ impl Context<'_> {
     }
 }
 
-/// What [`Durable::advance`] has done.
+/// The outcome of [`Durable::advance`].
 pub(crate) struct Advanced {
     pub has_new_phase: bool,
     /// Replies were released, or refused senders invited to retry.
     pub has_answers: bool,
 }
 
-/// What a node keeps for durable sets.
+/// The state of a node's durable sets.
 #[derive(Debug, Default)]
 pub(crate) struct Durable {
     groups: Vec<Group>,
-    /// By set id; shorter if the last sets are volatile.
+    /// The role of each set, by id. The list is shorter if the last sets are volatile.
     sets: Vec<SetRole>,
     paused: BTreeMap<ShardId, Paused>,
     /// The sets, durable or not, that are paused for another version of their type.
@@ -204,7 +204,7 @@ pub(crate) struct Durable {
     uses_shadows: bool,
     shadows: Vec<Shadow>,
     last_ticket: u64,
-    /// By type index: the size of its state, if its handlers never set a timer.
+    /// The size of each type's state, by type index, if its handlers never set a timer.
     timerless_types: Vec<Option<usize>>,
     /// How many actors each shard had in its last image.
     last_actors: BTreeMap<ShardId, u32>,
@@ -295,7 +295,7 @@ impl Durable {
         for entry in &view.groups {
             let known = old.iter().position(|group| group.view.prefix == entry.prefix);
             let mut group = known.map(|at| old.swap_remove(at)).unwrap_or_default();
-            self.see_group(&mut group, entry, view, cx);
+            self.adopt_group(&mut group, entry, view, cx);
             self.groups.push(group);
         }
         old.iter_mut().for_each(|group| group.discard_journal(cx.ledger));
@@ -303,7 +303,7 @@ impl Durable {
         self.freeze_channels(cx);
     }
 
-    fn see_group(&mut self, group: &mut Group, entry: &GroupView, view: &NodeView, cx: &mut Context<'_>) {
+    fn adopt_group(&mut self, group: &mut Group, entry: &GroupView, view: &NodeView, cx: &mut Context<'_>) {
         let own = cx.residence.incarnation();
         let before = std::mem::replace(&mut group.view, entry.clone());
         let shards = || view.shards.iter().filter(|shard| entry.sets.contains(&shard.set));
@@ -325,12 +325,12 @@ impl Durable {
                 self.begin_load(group);
             }
         } else if recovery_of(entry) != recovery_of(&before) || group.recovery.is_some() {
-            // It has finished without this node, which owned none of its shards.
+            // The recovery has finished without this node, which owned none of the group's shards.
             cx.outbound.drop_between(&entry.sets);
             (group.phase, group.recovery) = (Phase::Running, None);
         }
-        group.see_writers(cx);
-        group.see_cut(before.cut, cx.now);
+        group.adopt_writers(cx);
+        group.adopt_cut(before.cut, cx.now);
     }
 
     /// Asks for the rollback of each group whose own messages went with a broken channel. All senders of a node share their channels,
@@ -372,7 +372,7 @@ impl Durable {
             invited |= self.invite_refused(group, cx);
         }
         self.groups = groups;
-        self.tidy_shadows(cx);
+        self.drop_ended_shadows(cx);
         Advanced { has_new_phase: progress, has_answers: invited }
     }
 
@@ -480,7 +480,7 @@ impl Durable {
         self.wake_ns
     }
 
-    /// This incarnation ends. Returns how many timers and replies are lost with its groups.
+    /// Ends this incarnation. Returns how many timers and replies are lost with its groups.
     pub fn abandon(&mut self) -> u64 {
         let lost = self.in_custody();
         self.groups.iter_mut().for_each(|group| group.journal = Journal::default());

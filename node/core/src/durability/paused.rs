@@ -13,23 +13,23 @@ use crate::residence::{Residence, Resident, State, explain};
 
 /// A copy stops all shards of a GPU worker. Beside shards that run, it must end long before their backlog counts as overload (C9).
 const COPY_BYTES_MAX: u64 = 16 << 20;
-/// What a device keeps of an actor beside its state.
+/// The bytes that a device keeps for an actor beside its state.
 const RECORD_OVERHEAD_BYTES: u64 = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Assigning,
-    /// The device has its actors, if it has any.
+    /// The device has the shard's actors, if there are any.
     Filled,
     Capturing,
-    /// Its actors are in the image.
+    /// The shard's actors are in the image.
     Emptied,
     Restoring,
-    /// The device copies its actors, and keeps them.
+    /// The device copies the shard's actors, and keeps them.
     Copying,
-    /// Its actors are in the image and on the device.
+    /// The shard's actors are in the image and on the device.
     Copied,
-    /// Its actors are in the image, and the device frees its memory for a change of its type.
+    /// The shard's actors are in the image, and the device frees its memory for a change of its type.
     Releasing,
     Released,
     Reassigning,
@@ -43,7 +43,7 @@ pub(super) struct Paused {
     pub image: Option<ShardImage>,
     /// When this node captured the image.
     captured_ns: Option<u64>,
-    /// Of an image from the store: the Unix time by which it had been captured.
+    /// The Unix time by which the image had been captured, if it comes from the store.
     pub stored_ms: Option<u64>,
     /// The earliest time for the next restore.
     restore_ns: u64,
@@ -145,7 +145,7 @@ impl Durable {
         is_done
     }
 
-    /// Also returns why a device refuses.
+    /// Restores these shards' images. Returns whether none is left, and why a device refuses if one does.
     pub(super) fn restore_shards(&mut self, shards: &[ShardId], cx: &mut Context<'_>) -> (bool, Option<String>) {
         let (mut is_done, mut refused) = (true, None);
         for &shard in shards {

@@ -16,9 +16,9 @@ pub(super) enum Support {
     Unknown,
     /// The coordinator is being asked, since this checkpoint was the last committed one.
     Asked(u64),
-    /// Not before the next commit after that one.
+    /// The answer was no. The coordinator is asked again after the next checkpoint behind this one has committed.
     No(u64),
-    /// For good.
+    /// The answer was yes, which is final.
     Yes,
 }
 
@@ -35,7 +35,7 @@ impl Durable {
         self.jobs.extend(group.map(|group| group.report(GroupEvent::JournalLong)));
     }
 
-    /// Asks the coordinator, if its answer is not known.
+    /// Succeeds if the set's group may have producers. Asks the coordinator if its answer is not known.
     fn check_producers_allowed(&mut self, set: SetId) -> Result<(), Status> {
         let at = self.role(set).group.ok_or(Status::Retry)?;
         let group = &mut self.groups[at];

@@ -10,7 +10,7 @@ use super::Durable;
 
 #[derive(Debug, Default)]
 pub(super) struct Provenance {
-    /// By durable set, a number that none of its unstored segments exceeds.
+    /// An upper bound of the numbers of each durable set's unstored segments.
     opened: BTreeMap<SetId, u64>,
     stored: u64,
 }

@@ -1,4 +1,4 @@
-//! What a group's actors publish to durable topics, until the coordinator has heard that it is stored (C5, C9).
+//! Keeps the messages that a group's actors publish to durable topics, until the coordinator has heard that they are stored (C5, C9).
 //!
 //! ```text
 //!   egress --> open, by topic --seal--> Job::Publish --store, report--> handle_published
@@ -22,9 +22,10 @@ use crate::residence::Residence;
 const SEGMENT_SLOTS: usize = 64 << 10;
 /// Sealed slots that may wait for the store before the group's clients wait; at most an eighth of the queue memory.
 const UNSTORED_SLOTS_MAX: usize = 1 << 20;
-/// After so many segments without a commit, the node asks for an early checkpoint.
+/// The number of uncommitted segments at which the node asks for an early checkpoint.
 const UNCOMMITTED_MANY: usize = 256;
-/// With more, the group's clients wait: the coordinators list each until it is committed.
+/// The number of uncommitted segments above which the group's clients wait, because the coordinators list each until it
+/// is committed.
 const UNCOMMITTED_MAX: usize = 4 * UNCOMMITTED_MANY;
 /// A shorter run takes less memory as envelopes.
 const RUN_ROWS_MIN: usize = 8;
@@ -38,7 +39,7 @@ struct Open {
 /// One group's published messages on this node.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    /// By the topic's tag.
+    /// The messages that are not sealed yet, by the topic's tag.
     open: BTreeMap<u32, Open>,
     open_slots: usize,
     /// The number and the slots of each segment that is not reported yet, oldest first.
@@ -56,7 +57,7 @@ impl Outbox {
     }
 }
 
-/// What the groups have in common.
+/// The state of durable topics that all groups share.
 #[derive(Debug, Default)]
 pub(super) struct Publishing {
     /// The durable topics, by tag. Several tenants may have one of the same name.
@@ -111,7 +112,8 @@ impl Durable {
         }
     }
 
-    /// The same for a run of one set's messages. It is copied, so that it does not keep the whole buffer of its bundle.
+    /// Keeps a run of one set's messages, if its topic is durable. The run is copied, so that it does not keep the
+    /// whole buffer of its bundle.
     #[inline]
     pub fn publish_run(&mut self, tag: u32, set: SetId, run: &Run) {
         match self.open_for(tag, set, run.len()) {
@@ -131,7 +133,7 @@ impl Durable {
                 continue;
             };
             let has_texts = group.shards.iter().any(|&it| sets.contains(&it.set) && dictionaries.of(it).is_some());
-            // With its texts, a segment must fit into one reply to a reader.
+            // A segment and its texts must fit into one reply to a reader.
             let most = if has_texts { SEGMENT_SLOTS / 4 } else { SEGMENT_SLOTS };
             while !messages.is_empty() {
                 let mut segment = Queue::default();
@@ -229,7 +231,7 @@ impl Durable {
     }
 }
 
-/// A reader may come long after the actor and its text are gone.
+/// Adds the texts of the publishers' keys to a segment, because a reader may come long after an actor and its text are gone.
 fn add_key_texts(
     publishers: &mut BTreeMap<SetId, Vec<u8>>,
     messages: &Queue,

@@ -15,7 +15,7 @@ use super::paused::Step;
 use super::{Context, Durable, Group, Phase};
 use crate::jobs::{Job, Replay, StoredShard};
 use crate::residence::HANDOVER_NS;
-use crate::worker_queue::{Owner, What};
+use crate::worker_queue::{RunKind, RunOwner};
 
 /// How long a device may refuse a replayed message before operators are told.
 const REFUSED_MS_MAX: u64 = 2_000;
@@ -25,7 +25,7 @@ const RETRY_MS: u64 = 10_000;
 const TIMERS_WAIT_MS_MAX: u64 = 5_000;
 /// Time for the workers to hear that timers wait, before they get the overdue ones.
 const TIMERS_NOTICE_MS: u64 = 20;
-/// What an operator can do about a device without room.
+/// The advice to an operator whose device has no room.
 pub(super) const NO_ROOM_REMEDY: &str =
     "free memory there, or restart the node with a larger --arena-mib (GPU) or --actor-memory-mib (CPU)";
 
@@ -39,19 +39,19 @@ pub(super) struct Recovery {
     images: Option<Vec<(ShardId, ShardImage, Option<u64>)>>,
     /// Whether restored timers could overtake the journal, and have yet to be told to wait.
     must_hold_timers: bool,
-    /// Until when they wait at most.
+    /// The latest time until which the timers wait.
     timers_wait_ns: Option<u64>,
     is_restoring: bool,
     /// When every clock is past the timestamps of the abandoned timeline.
     start_ns: u64,
-    feeds: BTreeMap<ShardId, Feed>,
+    feeds: BTreeMap<ShardId, ReplayCursor>,
 }
 
 /// A shard's replay in progress. Positions count its envelopes.
 #[derive(Debug)]
-struct Feed {
+struct ReplayCursor {
     replay: Replay,
-    /// What the worker was given.
+    /// How many envelopes the worker was given.
     fed: u64,
     retry_ns: u64,
     /// The position at which the device refuses, and since when.
@@ -99,7 +99,7 @@ impl Durable {
                 cx.producers.replace(shard, placed.epoch, producers);
             }
             let replay = Replay::of(stored, &plan.sets);
-            recovery.feeds.insert(shard, Feed { replay, fed: 0, retry_ns: 0, refused: None, is_done: false });
+            recovery.feeds.insert(shard, ReplayCursor { replay, fed: 0, retry_ns: 0, refused: None, is_done: false });
         }
         recovery.must_hold_timers = images.iter().any(|(_, image, _)| image.timers > 0)
             && recovery.feeds.values().any(|feed| feed.replay.journaled > 0);
@@ -199,7 +199,7 @@ impl Durable {
 
     /// Queues the next envelopes of a replay. Returns whether the messages that were in flight have been handled, so that later
     /// messages of their senders cannot overtake them.
-    fn feed(&mut self, shard: ShardId, feed: &mut Feed, cx: &mut Context<'_>) -> bool {
+    fn feed(&mut self, shard: ShardId, feed: &mut ReplayCursor, cx: &mut Context<'_>) -> bool {
         let Some((slot, resident)) = cx.residence.resident(shard) else { return false };
         let channel = cx.inbound.local_channel(shard, cx.now.mono_ns);
         let (in_flight, total) = (feed.replay.in_flight as u64, feed.replay.envelopes.len() as u64);
@@ -232,8 +232,8 @@ impl Durable {
         queue.extend(feed.replay.expand(from..end, shard.set));
         let count = end - from;
         let (source, filter) = (channel.source, channel.filter);
-        let owner = Owner { resident: slot, source, client: is_journal, filter, first_seq: feed.fed + 1 };
-        queue.book(What::Messages, owner, count as u32);
+        let owner = RunOwner { resident: slot, source, client: is_journal, filter, first_seq: feed.fed + 1 };
+        queue.record_run(RunKind::Messages, owner, count as u32);
         cx.inbound.accept(channel.filter, count as u32);
         let count = count as u64;
         cx.residence.add_outstanding(slot, count);
@@ -245,7 +245,7 @@ impl Durable {
     /// A device had no room for the target of an actor's message. Only a recovery that starts over makes that message again.
     pub fn dropped_in_recovery(&mut self, set: SetId, now: Now) {
         let Some(group) = self.role(set).group.map(|at| &mut self.groups[at]) else { return };
-        // Before the replay it is a message of the abandoned timeline.
+        // A message that is dropped before the replay belongs to the abandoned timeline.
         if group.retry_ns.is_some() || matches!(group.phase, Phase::Stopping(_) | Phase::Restoring) {
             return;
         }

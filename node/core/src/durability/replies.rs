@@ -24,7 +24,7 @@ const OFFERED_MAX: usize = 4 << 10;
 #[derive(Debug, Default)]
 struct Replies {
     slots: VecDeque<Envelope>,
-    /// Those that begin a message.
+    /// How many of the slots begin a message.
     messages: usize,
     is_offered: bool,
 }
@@ -63,7 +63,7 @@ impl Unclaimed {
         }
     }
 
-    /// A rollback undoes what these replies say, and its replay makes them again.
+    /// Drops the replies of these sets. A rollback undoes their effects, and its replay makes them again.
     pub(super) fn forget(&mut self, sets: &[u16]) {
         let Self { by_channel, slots } = self;
         by_channel.retain(|(_, shard), _| !sets.contains(&shard.set.0));
@@ -90,12 +90,12 @@ impl Durable {
     pub(super) fn resend_unclaimed(
         &mut self,
         source: u32,
-        of: Source,
+        sender: Source,
         run: &RunHeader,
         inbound: &Inbound,
         send_reply: impl FnMut(&Envelope),
     ) {
-        let Source::Client(session) = of else { return };
+        let Source::Client(session) = sender else { return };
         let Some(mut replies) = self.unclaimed.by_channel.remove(&(session, run.shard)) else { return };
         self.unclaimed.slots -= replies.slots.len();
         let duplicates = inbound.duplicates_from(source, run) as usize;

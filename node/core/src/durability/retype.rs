@@ -23,7 +23,7 @@ const DRAIN_MS_MAX: u64 = 60_000;
 
 #[derive(Debug)]
 enum Phase {
-    /// Until every shard that the view has here is running.
+    /// The change waits until every shard that the view has here is running.
     Waiting,
     Draining(Flush),
     Capturing,
@@ -49,14 +49,14 @@ pub(super) struct Retype {
     may_open: bool,
 }
 
-/// What the shell hears of a set that is to get another version.
+/// The outcome of capturing a set that is to get another version.
 #[derive(Debug)]
 pub struct Captured {
-    /// The version's.
+    /// The ticket of the version.
     pub ticket: u64,
     /// The set.
     pub set: SetId,
-    /// The images of its shards on this node, or why there are none.
+    /// The images of the set's shards on this node, or why there are none.
     pub images: Result<Vec<(ShardId, ShardImage)>, String>,
 }
 
@@ -132,7 +132,7 @@ impl Durable {
                 self.retypes.insert(set, retype);
                 continue;
             }
-            // The others were given up.
+            // Shards that are no longer paused were given up.
             retype.shards.retain(|shard| self.paused.contains_key(shard));
             while let Some(phase) = self.next_retype_phase(set, &mut retype, cx) {
                 tracing::debug!(%set, ?phase, "retype");

@@ -9,14 +9,14 @@ use ringfleet_proto::now::NS_PER_MS;
 
 use super::{Context, Durable, Group, Phase};
 use crate::jobs::ShadowCut;
-use crate::limits::INGRESS_PATIENCE_MS;
+use crate::limits::INGRESS_TIMEOUT_MS;
 
 /// How long a cut waits for workers to finish what was accepted. The node sets the rest aside well before that (`backlog`).
-const SETTLE_MS: u64 = 6 * INGRESS_PATIENCE_MS;
-/// How long it then waits for them to halt. After either it drains the devices instead.
-const PATIENCE_MS: u64 = 250;
-/// The same for a final cut. A halt waits for one slow handler, and a drain for one in each of its steps.
-const FINAL_PATIENCE_MS: u64 = 5_000;
+const SETTLE_MS: u64 = 6 * INGRESS_TIMEOUT_MS;
+/// How long a cut then waits for the workers to halt. After either timeout it drains the devices instead.
+const HALT_TIMEOUT_MS: u64 = 250;
+/// The timeout of the halt for a final cut. A halt waits for one slow handler, and a drain for one in each of its steps.
+const FINAL_HALT_TIMEOUT_MS: u64 = 5_000;
 
 /// A shadow that this node has asked its devices for, and not dropped.
 #[derive(Debug)]
@@ -56,13 +56,13 @@ impl Shadow {
     }
 }
 
-/// What a cut by shadow does next.
+/// The next step of a cut by shadow.
 pub(super) enum Next {
     Wait,
     Enter(Phase),
     /// The devices have copied, and are told to proceed. Nothing that they send from now on has reached the channels.
     Record(ShadowCut),
-    /// It drains the devices instead, for this reason.
+    /// The cut drains the devices instead, for this reason.
     Drain(&'static str),
 }
 
@@ -107,7 +107,7 @@ impl Durable {
         let Some(at) = self.shadows.iter().position(|shadow| shadow.halts() && shadow.is_wanted_by(group)) else {
             return Next::Drain("its shadow was dropped");
         };
-        let patience_ms = if group.is_closing() { FINAL_PATIENCE_MS } else { PATIENCE_MS };
+        let timeout_ms = if group.is_closing() { FINAL_HALT_TIMEOUT_MS } else { HALT_TIMEOUT_MS };
         let shadow = &mut self.shadows[at];
         let reason = if shadow.is_refused || shadow.is_lost {
             "a device has no room for a copy, is in safe mode, or has lost a GPU"
@@ -121,7 +121,7 @@ impl Durable {
             let keys = |&set: &u16| cx.residence.set(SetId(set)).map(|it| (SetId(set), (it.keys, it.shards)));
             let (homes, sets) = (group.shards.iter().filter_map(home), group.view.sets.iter().filter_map(keys));
             return Next::Record(ShadowCut { ticket: shadow.ticket, homes: homes.collect(), sets: sets.collect() });
-        } else if shadow.step == ShadowStep::Halt && self.has_passed(cx.now, since_ns + patience_ms * NS_PER_MS) {
+        } else if shadow.step == ShadowStep::Halt && self.has_passed(cx.now, since_ns + timeout_ms * NS_PER_MS) {
             "workers did not halt in time"
         } else {
             return Next::Wait;
@@ -150,13 +150,13 @@ impl Durable {
         self.shadows.extract_if(.., |shadow| shadow.ticket == ticket).for_each(|shadow| shadow.discard(cx));
     }
 
-    /// A member of this device is gone, and with it its part of each shadow.
+    /// Marks the shadows on a device as lost, because one of its members is gone.
     pub fn lose_shadows_on(&mut self, device: DeviceIndex) {
         self.shadows.iter_mut().for_each(|shadow| shadow.is_lost |= shadow.devices.contains(&device));
     }
 
     /// Drops the shadows of cuts that have ended, and fails the checkpoint of one that was lost before it was read.
-    pub(super) fn tidy_shadows(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn drop_ended_shadows(&mut self, cx: &mut Context<'_>) {
         for shadow in std::mem::take(&mut self.shadows) {
             match self.groups.iter_mut().find(|group| shadow.is_wanted_by(group)) {
                 Some(group) if shadow.is_lost => {

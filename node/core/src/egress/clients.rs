@@ -60,7 +60,7 @@ impl Egress<'_> {
             }
             return;
         };
-        if self.links.get(link).is_some_and(|link| !self.links.borders.may_hear(&link.visitor, first)) {
+        if self.links.get(link).is_some_and(|link| !self.links.borders.may_hear(&link.client_scope, first)) {
             return self.dead_message(message, DeadReason::NoReplyTo);
         }
         if self.is_too_long(message) {

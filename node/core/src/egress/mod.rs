@@ -30,9 +30,9 @@ use crate::telemetry::TrafficMeter;
 use crate::topics::Topics;
 use crate::trunks::Trunks;
 
-/// Fewer replies share a frame with others.
+/// The shortest run of replies that gets frames of its own. A shorter one shares a frame with other replies.
 const REPLY_RUN_MIN: usize = 16;
-/// With fewer messages for each shard, those of a mixed run enter their channels one by one.
+/// The fewest messages per shard for which a mixed run is split into runs. With fewer, they enter their channels one by one.
 const SHARD_RUN_MIN: usize = 6;
 
 /// The parts of the node that a device's output goes to.
@@ -71,7 +71,7 @@ impl Egress<'_> {
         }
     }
 
-    /// Without a destination the run is expanded.
+    /// Passes a run on to its destination. A run without a destination, or one that its destination does not take, is expanded.
     fn egress_or_expand(&mut self, device: DeviceIndex, destination: Option<Destination>, run: Run) {
         let count = run.len();
         let rest = match destination {
@@ -97,7 +97,7 @@ impl Egress<'_> {
         self.egress_batch(device, &envelopes);
     }
 
-    /// Gives back what has to be expanded.
+    /// Passes a run on by reference. Returns the part that has to be expanded.
     #[inline]
     fn egress_run(&mut self, device: DeviceIndex, destination: Destination, run: Run) -> Option<Run> {
         let count = run.len() as u64;
@@ -241,11 +241,13 @@ impl Egress<'_> {
             return self.dead_message(message, DeadReason::NoSuchKey);
         };
         if self.residence.is_direct(device, shard) {
-            // No worker sends this: it held such messages until it had the direct route (`residence::detours`), by which later ones may have overtaken it.
+            // No worker sends this message: workers held such messages until they had the direct route
+            // (`residence::detours`), by which later ones may have overtaken it.
             self.ledger.lost[LostReason::ShardRestarted as usize] += slots;
             return;
         }
-        // C9: what its peers sent to a lost member through rings comes here now, at their rate. It must not hold up what they send to others.
+        // C9: the messages that a lost member's peers sent it through rings come here now, at their rate. They must not
+        // hold up the peers' other messages.
         if !self.outbound.is_nearly_empty() && self.residence.is_lost_in(device, shard) {
             return self.dead_message(message, DeadReason::DeviceLost);
         }

@@ -15,7 +15,7 @@ const PARKED_SLOTS_MAX: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Parked {
-    /// With the time at which each expires.
+    /// The waiting slots, each with the time at which it expires.
     slots: VecDeque<(u64, Envelope)>,
 }
 

@@ -15,8 +15,8 @@ impl Egress<'_> {
             queue.note_rejected(body.position);
         }
         match verdict {
-            Verdict::Busy if envelope.from_set == SetId::NONE.0 => self.completion().skipped(device, body),
-            Verdict::Busy => self.completion().refused(device, body),
+            Verdict::Busy if envelope.from_set == SetId::NONE.0 => self.completion().handle_skipped(device, body),
+            Verdict::Busy => self.completion().handle_busy(device, body),
             Verdict::ShardFull => self.shard_full(device, envelope, body),
             _ => {
                 if !self.durable.hold_reply(envelope, self.residence, self.ledger) && self.reply(envelope) {
@@ -26,10 +26,10 @@ impl Egress<'_> {
         }
     }
 
-    /// A device had no room for a message's actor, and has dead-lettered it.
+    /// Handles a message that a device has dead-lettered, because it had no room for the message's actor.
     fn shard_full(&mut self, device: DeviceIndex, verdict: &Envelope, body: VerdictBody) {
         let set = SetId(verdict.from_set);
-        // It is for no client: an actor sent the message during a recovery.
+        // The NACK is for no client: an actor sent the message during a recovery.
         if verdict.to_key == 0 {
             return self.durable.dropped_in_recovery(set, self.now);
         }
@@ -39,7 +39,7 @@ impl Egress<'_> {
                 (0..u64::from(body.fault)).for_each(|slot| queue.note_rejected(body.position + slot));
             }
             self.ledger.verdicts_out += u64::from(self.reply(verdict));
-            return self.completion().refused(device, body);
+            return self.completion().handle_busy(device, body);
         }
         let queue = self.residence.queues_mut(device).get(usize::from(body.worker));
         if let Some((run, seq)) = queue.and_then(|queue| queue.at(body.position)) {

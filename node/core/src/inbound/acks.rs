@@ -1,4 +1,5 @@
-//! When answers go to senders. Most go at once. Those that only say "accepted" wait for one that says more, so an ask costs one packet each way.
+//! Delayed acknowledgements. Most answers go at once, but those that only say "accepted" wait to be piggybacked on one that says more.
+//! So an ask costs one packet each way.
 
 use ringfleet_proto::limits::FRAME_ANSWERS_MAX;
 use ringfleet_proto::now::Now;
@@ -11,7 +12,7 @@ use crate::limits::ACCEPTED_DELAY_NS;
 #[derive(Debug, Default)]
 pub(crate) struct Acks {
     batch: Vec<Answer>,
-    /// Until when the queued answers wait; `None` if there are none.
+    /// The time until which the queued answers wait; `None` if there are none.
     hold_ns: Option<u64>,
     is_flushing: bool,
 }

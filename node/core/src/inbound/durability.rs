@@ -34,7 +34,7 @@ impl Inbound {
         by_shard
     }
 
-    /// Acknowledges messages that were booked out with [`Inbound::lose`] and are durable now.
+    /// Acknowledges messages that have left their queue through [`Inbound::lose`] and are durable now.
     pub(crate) fn confirm(&mut self, id: FilterId, through: u64) {
         let filter = &mut self.filters[id.slot as usize];
         if filter.version == id.version && through > filter.handled {
@@ -55,7 +55,7 @@ impl Inbound {
     pub(crate) fn local_channel(&mut self, shard: ShardId, now_ns: u64) -> LocalChannel {
         let known = self.by_source.get(&source_key(LOCAL)).copied();
         let source = known.unwrap_or_else(|| self.add_source(LOCAL, None, now_ns));
-        // It never expires.
+        // The local source never expires.
         self.sources[source as usize].last_seen_ns = u64::MAX;
         let known = self.by_channel.get(&channel_key(source, shard)).copied();
         let slot = known.unwrap_or_else(|| self.add_filter(source, shard, 0, None));

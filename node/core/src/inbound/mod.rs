@@ -38,9 +38,9 @@ use ringfleet_runs::Queue;
 pub(crate) use self::acks::Acks;
 pub(crate) use self::trunks::{Notice, trunk_ack};
 pub(crate) use self::unread::Unread;
-use crate::limits::{ACCEPTED_UNTOLD_MAX, FILTERS_MAX, SOURCES_MAX, TOMBSTONES_MAX};
+use crate::limits::{ACCEPTED_UNACKED_MAX, FILTERS_MAX, SOURCES_MAX, TOMBSTONES_MAX};
 
-/// A filter and the use of its slot: a slot is used again, an id is not.
+/// A generational index of a filter: a slot is used again, but an id is not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FilterId {
     slot: u32,
@@ -48,23 +48,23 @@ pub struct FilterId {
 }
 
 impl FilterId {
-    /// No filter.
+    /// The id of no filter.
     pub const NONE: FilterId = FilterId { slot: u32::MAX, version: 0 };
 }
 
-/// What becomes of a run.
+/// A duplicate filter's decision on a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Filtered {
     /// Take the envelopes from the `skip`-th on, then [`Inbound::accept`] them. Earlier ones are duplicates.
     Take {
         /// The filter.
         filter: FilterId,
-        /// How many were accepted before.
+        /// How many envelopes were accepted before.
         skip: u32,
     },
     /// Nothing to take; duplicates are acknowledged again, an answer has been queued if one is due.
     Done {
-        /// How many were duplicates.
+        /// How many envelopes were duplicates.
         duplicates: u32,
     },
 }
@@ -106,7 +106,7 @@ struct Filter {
     refused_attempt: Option<u32>,
     /// An attempt that was refused at a run of duplicates, or by a detachment. Its next run leaves no gap, and must not be accepted all the same.
     closed_attempt: Option<u32>,
-    /// Whether its channel's further messages come in a trunk.
+    /// Whether the channel's further messages come in a trunk.
     is_attached: bool,
     /// Whether an acknowledgement is due.
     dirty: bool,
@@ -124,12 +124,12 @@ struct Sender {
     dirty: Vec<u32>,
     /// Answers that are due, in order.
     answers: Vec<Answer>,
-    /// One for each of its trunks whose acknowledgement is due.
+    /// The acknowledgements that are due for the sender's trunks, by set.
     trunk_acks: BTreeMap<SetId, Answer>,
-    /// Whether it stands in the list of sources with something due.
+    /// Whether the sender is in the list of sources that have an answer due.
     listed: bool,
     generation_max: u32,
-    /// Accepted and not done.
+    /// The sender's messages that were accepted and that no worker has finished.
     outstanding: u64,
     live: bool,
 }
@@ -159,20 +159,20 @@ pub struct Inbound {
     filters: Vec<Filter>,
     filters_free: Vec<u32>,
     by_channel: IdMap<u64, u32>,
-    /// By shard and slot of the filter: its last accepted messages, while they are in no worker's queue.
+    /// The last accepted messages of each filter while they are in no worker's queue, by shard and slot of the filter.
     unread: BTreeMap<(ShardId, u32), Queue>,
     tombstones: IdMap<u32, u32>,
     tombstone_order: VecDeque<u32>,
     session_floor: u32,
     generation_floor: u32,
     due: VecDeque<u32>,
-    /// Whether something due is more than that messages were accepted.
+    /// Whether an answer is due that says more than that messages were accepted.
     due_urgent: bool,
     /// Messages that were accepted since nothing was due.
-    untold: u64,
+    unacked: u64,
     next_sweep_ns: u64,
     stats: InboundStats,
-    /// Contrast case of the checkers: lets duplicates through.
+    /// Lets duplicates through, as a negative control for the checkers.
     #[cfg(test)]
     pub(crate) duplicate_filter_off: bool,
 }
@@ -194,7 +194,7 @@ fn share(source: Source, max: usize) -> usize {
 }
 
 impl Inbound {
-    /// Nothing remembered.
+    /// A receiver that has no sources or filters yet.
     #[must_use]
     pub fn new(config: InboundConfig) -> Self {
         Self {
@@ -212,7 +212,7 @@ impl Inbound {
             generation_floor: 0,
             due: VecDeque::new(),
             due_urgent: false,
-            untold: 0,
+            unacked: 0,
             next_sweep_ns: 0,
             stats: InboundStats::default(),
             #[cfg(test)]
@@ -220,7 +220,7 @@ impl Inbound {
         }
     }
 
-    /// What has been counted.
+    /// The counters.
     #[must_use]
     pub fn stats(&self) -> InboundStats {
         self.stats
@@ -314,7 +314,7 @@ impl Inbound {
         self.forget_shards(|of| of == shard);
     }
 
-    /// The same for all that `gone` says.
+    /// Ends the filters of all shards that `gone` selects, as [`Inbound::forget_shard`] does.
     pub fn forget_shards(&mut self, gone: impl Fn(ShardId) -> bool) {
         for slot in 0..self.filters.len() as u32 {
             let filter = self.filters[slot as usize];
@@ -345,7 +345,7 @@ impl Inbound {
             let Source::Client(session) = sender.source else { continue };
             // A session with messages in a worker is not idle, however long the worker takes.
             if sender.live && sender.outstanding == 0 && now_ns >= sender.last_seen_ns.saturating_add(idle_ns) {
-                // Nor is one whose acknowledgements wait for the journal, however long the store takes (C5).
+                // A session whose acknowledgements wait for the journal is not idle either, however long the store takes (C5).
                 let is_waiting = |&at: &u32| self.filters[at as usize].accepted > self.filters[at as usize].handled;
                 if sender.filters.iter().any(is_waiting) {
                     self.sources[slot as usize].last_seen_ns = now_ns;
@@ -353,7 +353,7 @@ impl Inbound {
                 }
                 if sender.generation_max > 0 {
                     let generation = sender.generation_max;
-                    self.bury(session.0, generation);
+                    self.add_tombstone(session.0, generation);
                     self.stats.expired += 1;
                 }
                 self.forget(slot);
@@ -367,7 +367,7 @@ impl Inbound {
         (!self.by_source.is_empty()).then_some(self.next_sweep_ns)
     }
 
-    fn bury(&mut self, session: u32, generation: u32) {
+    fn add_tombstone(&mut self, session: u32, generation: u32) {
         self.tombstones.insert(session, generation);
         self.tombstone_order.push_back(session);
         while self.tombstone_order.len() > self.config.tombstones_max {
@@ -380,7 +380,7 @@ impl Inbound {
     }
 
     /// The highest generation of an expired session, 0 if it is not known to have expired.
-    fn buried(&self, source: Source) -> u32 {
+    fn expired_generation(&self, source: Source) -> u32 {
         let Source::Client(session) = source else { return 0 };
         match self.tombstones.get(&session.0) {
             Some(&generation) => generation,
@@ -472,7 +472,7 @@ impl Inbound {
     /// Makes the filter of a new generation, or queues the answer that says why not.
     fn begin(&mut self, source: u32, run: &RunHeader, known: Option<u32>) -> Option<u32> {
         let of = self.sources[source as usize].source;
-        let buried = self.buried(of);
+        let expired_generation = self.expired_generation(of);
         let lost = |reason, generation_floor| Answer::ChannelLost {
             shard: run.shard,
             generation: run.generation,
@@ -481,8 +481,8 @@ impl Inbound {
             generation_floor,
             reason,
         };
-        if run.generation <= buried {
-            self.queue(source, lost(LostReason::SessionExpired, buried));
+        if run.generation <= expired_generation {
+            self.queue(source, lost(LostReason::SessionExpired, expired_generation));
             return None;
         }
         if run.first_seq != 1 {
@@ -537,7 +537,7 @@ impl Inbound {
         slot
     }
 
-    /// The next `count` sequences are in.
+    /// Accepts the next `count` sequences of a channel.
     #[inline]
     pub fn accept(&mut self, id: FilterId, count: u32) {
         let filter = &mut self.filters[id.slot as usize];
@@ -549,7 +549,7 @@ impl Inbound {
         filter.refused_attempt = None;
         let source = filter.source;
         self.sources[source as usize].outstanding += u64::from(count);
-        self.untold += u64::from(count);
+        self.unacked += u64::from(count);
         self.mark_dirty(id.slot);
     }
 
@@ -593,8 +593,8 @@ impl Inbound {
         counted
     }
 
-    /// No worker will be done with `count` sequences up to `through`: they wait no more, and are not acknowledged. Returns how many had
-    /// not been taken back.
+    /// Ends the wait for `count` sequences up to `through` without acknowledging them. Returns how many had not been
+    /// taken back.
     #[inline]
     pub fn lose(&mut self, source: u32, id: FilterId, through: u64, count: u64) -> u64 {
         self.withdraw(source, count);
@@ -705,7 +705,7 @@ impl Inbound {
     /// soon.
     #[must_use]
     pub fn has_urgent(&self) -> bool {
-        (self.due_urgent || self.untold >= ACCEPTED_UNTOLD_MAX) && self.has_due()
+        (self.due_urgent || self.unacked >= ACCEPTED_UNACKED_MAX) && self.has_due()
     }
 
     /// Takes up to `room` answers for the next source that has some due and a link. Refusals go first, because each says more
@@ -713,7 +713,7 @@ impl Inbound {
     pub fn poll_answers(&mut self, room: usize, into: &mut Vec<Answer>) -> Option<(LinkId, Source)> {
         let found = self.take_answers(room, into);
         if self.due.is_empty() {
-            (self.due_urgent, self.untold) = (false, 0);
+            (self.due_urgent, self.unacked) = (false, 0);
         }
         found
     }
@@ -740,7 +740,8 @@ impl Inbound {
                     handled_through: filter.handled,
                 });
             }
-            // Only room that both have left, because a trunk's acknowledgement relies on all of them.
+            // Trunks get only the room that refusals and acknowledgements have left, because a trunk's acknowledgement
+            // relies on all of those.
             let trunks = sender.trunk_acks.len().min(room - answers - acks);
             into.extend((0..trunks).filter_map(|_| sender.trunk_acks.pop_first()).map(|(_, ack)| ack));
             if sender.answers.is_empty() && sender.dirty.is_empty() && sender.trunk_acks.is_empty() {

@@ -88,7 +88,7 @@ fn only_sequence_one_begins_a_channel() {
 }
 
 #[test]
-fn what_a_device_refuses_goes_back_and_is_not_acknowledged() {
+fn messages_that_a_device_refuses_are_taken_back_and_not_acknowledged() {
     let mut inbound = Inbound::new(InboundConfig::default());
     let source = client(&mut inbound, 1, 0);
     let filter = filter_of(&mut inbound, source, &run(1, 1, 1, 10));
@@ -119,7 +119,7 @@ fn a_session_that_waits_for_the_journal_does_not_expire() {
 }
 
 #[test]
-fn an_expired_session_is_told_so_and_begins_no_fresh_channel() {
+fn an_expired_session_gets_channel_lost_instead_of_a_new_filter() {
     let config = InboundConfig { session_idle_ms: 10, ..InboundConfig::default() };
     let mut inbound = Inbound::new(config);
     let source = client(&mut inbound, 7, 0);
@@ -165,7 +165,7 @@ fn forgotten_tombstones_are_covered_by_a_floor() {
 }
 
 #[test]
-fn at_its_bounds_the_agent_is_busy() {
+fn the_agent_answers_busy_at_its_limits_of_sources_and_filters() {
     let config = InboundConfig { sources_max: 2, filters_max: 0, ..InboundConfig::default() };
     let mut inbound = Inbound::new(config);
     let source = client(&mut inbound, 1, 0);
@@ -195,7 +195,7 @@ fn clients_leave_half_of_every_bound_to_nodes() {
 }
 
 #[test]
-fn the_last_acknowledgement_of_a_leaving_shard_is_sent_before_what_follows() {
+fn the_last_acknowledgement_of_a_leaving_shard_is_sent_before_later_answers() {
     let mut inbound = Inbound::new(InboundConfig::default());
     let source = client(&mut inbound, 1, 0);
     let filter = filter_of(&mut inbound, source, &run(1, 1, 1, 4));

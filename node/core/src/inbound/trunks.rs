@@ -8,14 +8,14 @@ use ringfleet_proto::wire::{ATTEMPT_RETRY_NOW, Answer, RunHeader, TRUNK};
 
 use super::{FilterId, Inbound, channel_key};
 
-/// What a sender is told when its channel is detached.
+/// The answer that a sender gets when its channel is detached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
-    /// Nothing: it has left already, or its link has ended.
+    /// The sender gets no answer: the channel has left already, or its link has ended.
     None,
-    /// Its attempt is refused from the next message on.
+    /// The channel's attempt is refused from the next message on.
     Busy,
-    /// The same, and it need not back off.
+    /// The attempt is refused as for `Busy`, and the sender need not back off.
     Retry,
 }
 
@@ -57,7 +57,7 @@ impl Inbound {
         sender.outstanding = sender.outstanding + waiting - 1;
         if notice != Notice::None && !is_on(Mutant::TrunkDetachedUntold) {
             filter.closed_attempt = Some(attempt);
-            // They are no `busy_answers`: mostly they refuse no message.
+            // These answers do not count as `busy_answers`, because mostly they refuse no message.
             sender.answers.push(Answer::Busy { shard, generation, attempt, at: filter.accepted + 1, certain: true });
             if notice == Notice::Retry {
                 sender.answers.push(Answer::Busy {
@@ -73,9 +73,9 @@ impl Inbound {
         self.mark_dirty(id.slot);
     }
 
-    /// So many rows have come in a trunk.
+    /// Counts rows that have come in a trunk.
     pub(crate) fn accept_rows(&mut self, count: u32) {
-        self.untold += u64::from(count);
+        self.unacked += u64::from(count);
     }
 
     /// Sets the next acknowledgement of a source's trunk. It is sent behind all answers about single channels.

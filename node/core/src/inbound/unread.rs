@@ -92,7 +92,7 @@ impl Inbound {
         filters.iter().map(|state| of(state).unwrap_or_default()).collect()
     }
 
-    /// Adds them to the filters that have just been [imported](Inbound::import).
+    /// Adds unread messages to the filters that have just been [imported](Inbound::import).
     pub(crate) fn import_unread(&mut self, shard: ShardId, filters: &[FilterState], unread: Vec<Vec<Envelope>>) {
         for (state, slots) in filters.iter().zip(unread).filter(|(_, slots)| !slots.is_empty()) {
             let Some(slot) = self.slot_of(state.source, shard) else { continue };

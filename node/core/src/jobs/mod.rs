@@ -15,7 +15,7 @@ use ringfleet_proto::producer::{Entry, Table};
 use ringfleet_proto::wire::transfer::FilterState;
 use ringfleet_runs::Queue;
 
-/// What the protocol wants done with the store or told to the coordinator. A group is named by its prefix.
+/// A task for the store, or a report to the coordinator. A group is named by its prefix.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "each variant describes its fields")]
 pub enum Job {
@@ -34,11 +34,11 @@ pub enum Job {
 /// A segment of a durable topic.
 #[derive(Debug)]
 pub struct Sealed {
-    /// The recovery that began its timeline; 0 before the first.
+    /// The recovery that began the segment's timeline; 0 before the first.
     pub recovery: u64,
-    /// Its topic.
+    /// The segment's topic.
     pub folder: Folder,
-    /// Its name.
+    /// The segment's name.
     pub id: SegmentId,
     /// The sets that may have messages in it, each with the [list](ringfleet_proto::dictionary) of its publishers' texts.
     pub publishers: BTreeMap<SetId, Vec<u8>>,
@@ -63,7 +63,7 @@ pub struct PartUpload {
     pub part: Part,
     /// Each channel with its messages, whose runs are shared with the channel: expanding them would lengthen the pause.
     pub packed: Vec<(ChannelCut, Queue)>,
-    /// Where the part's images and further messages are, if it has none.
+    /// The shadow that has the part's images and further messages, if the part has none itself.
     pub shadow: Option<ShadowCut>,
 }
 
@@ -98,35 +98,35 @@ impl ShadowCut {
             let shard = ShardId::new(SetId(slot.to_set), keys.shard_of(*shards, slot.to_key)?);
             by_shard.entry(shard).or_default().push(slot);
         }
-        // They never had sequence numbers, and no duplicate filter reaches this one.
+        // These messages never had sequence numbers, and no duplicate filter reaches this one.
         let channel = |(shard, envelopes)| ChannelCut { shard, generation: 0, first_seq: u64::MAX, envelopes };
         Some(by_shard.into_iter().map(channel).collect())
     }
 }
 
-/// What the store has of one shard. Only `shard` has today's set id; the rest has the checkpoint's.
+/// The stored state of one shard. Only `shard` has today's set id; the rest has the checkpoint's.
 #[derive(Debug, Default)]
 pub struct StoredShard {
     /// The shard.
     pub shard: ShardId,
-    /// Its actors and timers, in this build's state layout.
+    /// The shard's actors and timers, in this build's state layout.
     pub image: Option<ShardImage>,
     /// Unix time by which that image had been captured.
     pub captured_ms: Option<u64>,
-    /// Its duplicate filters at the cut.
+    /// The shard's duplicate filters at the cut.
     pub filters: Vec<FilterState>,
-    /// The channels to it, each with the incarnation of its sender.
+    /// The channels to the shard, each with the incarnation of its sender.
     pub channels: Vec<(u64, ChannelCut)>,
-    /// Its journal, in the order of each stream.
+    /// The shard's journal, in the order of each stream.
     pub records: Vec<JournalRecord>,
-    /// The texts of its keys; see [`StoredShard::index_key_texts`].
+    /// The texts of the shard's keys; see [`StoredShard::index_key_texts`].
     pub dictionary: Dictionary,
-    /// Its producers at the cut.
+    /// The shard's producers at the cut.
     pub producers: Vec<Entry>,
 }
 
 impl StoredShard {
-    /// Its producers after the journal.
+    /// The shard's producers after the changes in its journal.
     pub(crate) fn replay_producers(&mut self) -> Table {
         // One epoch has one writer, whose order the stable sort keeps.
         self.records.sort_by_key(|record| record.epoch);
@@ -147,8 +147,8 @@ impl StoredShard {
 pub struct GroupStats {
     /// How long the last cut paused its shards.
     pub pause_ns: u64,
-    /// Its journal that is not durable yet.
+    /// The bytes of the group's journal that are not durable yet.
     pub pending_bytes: u64,
-    /// What it has published to durable topics that is not stored yet.
+    /// The bytes that the group has published to durable topics and that are not stored yet.
     pub unstored_bytes: u64,
 }

@@ -10,7 +10,7 @@ use ringfleet_runs::Queue;
 
 use super::StoredShard;
 
-/// What a restored shard has yet to handle.
+/// The messages that a restored shard has yet to handle.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Replay {
     /// The messages that were in flight at the cut, and then the journal. They name the shard's set as it was stored.
@@ -19,7 +19,7 @@ pub(crate) struct Replay {
     pub in_flight: usize,
     /// How many messages come from the journal.
     pub journaled: u64,
-    /// The clients' duplicate filters after all of it.
+    /// The clients' duplicate filters after the whole replay.
     pub filters: Vec<FilterState>,
 }
 
@@ -56,7 +56,7 @@ impl Replay {
         Self { envelopes, in_flight, journaled, filters: filters.collect() }
     }
 
-    /// These of its envelopes, addressed to today's id of the set.
+    /// A range of the replay's envelopes, addressed to today's id of the set.
     pub(crate) fn expand(&self, slots: Range<usize>, set: SetId) -> impl Iterator<Item = Envelope> {
         self.envelopes.range(slots).map(move |envelope| Envelope { to_set: set.0, ..envelope })
     }

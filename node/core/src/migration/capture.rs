@@ -7,7 +7,7 @@ use ringfleet_proto::durable::ShardImage;
 use ringfleet_proto::now::NS_PER_MS;
 use ringfleet_proto::wire::transfer::{PIECES_SINCE, UNREAD_SINCE};
 
-use super::pace::Reading;
+use super::throttle::LoadSample;
 use super::transfer::Upload;
 use super::{Context, Migration, Step};
 use crate::limits::TURN_WAIT_MS_MAX;
@@ -36,7 +36,7 @@ impl Migration {
         if !self.is_target && !self.is_due(cx.now, self.turn_ns.min(self.progress_ns + TURN_WAIT_MS_MAX * NS_PER_MS)) {
             return None;
         }
-        self.began = Some(Reading::of(cx));
+        self.began = Some(LoadSample::of(cx));
         self.piece_bytes.take_if(|_| link.is_some_and(|link| cx.links.version_of(link) < PIECES_SINCE));
         self.carries_unread = self.is_target || link.is_some_and(|link| cx.links.version_of(link) >= UNREAD_SINCE);
         self.times.paused = Some(cx.now.mono_ns);
@@ -44,7 +44,7 @@ impl Migration {
     }
 
     pub(super) fn capture(&mut self, version: u64, cx: &mut Context<'_>) -> Option<Step> {
-        // Also before resuming: messages that now come through the agent must not overtake those still in rings.
+        // An abort waits for the flush too: messages that now come through the agent must not overtake those still in rings.
         let resident = self.flushed_resident(version, cx)?;
         if self.view.phase.is_decided() {
             return self.open(cx);

@@ -1,4 +1,4 @@
-//! Live migration on a node (C8). The protocol is explained in `docs/internals/migration.md`.
+//! Live migration on a node, by stop-and-copy of one shard (C8). The protocol is explained in `docs/internals/migration.md`.
 //!
 //! ```text
 //!   `capture`   Serving -> Pausing -> Capturing -> Flushing -> Recalling
@@ -13,12 +13,12 @@
 //! The source starts at `Serving` and a remote target at `Absent`. After the capture both run the same code, which moves the node's copy
 //! of the shard towards a goal that follows from the view alone. So commit, abort and moves within a node need no separate paths.
 //!
-//! Migrations go in batches: `pace` says when the next may pause, and `reports` lets them share log records.
+//! Migrations go in batches: `throttle` says when the next may pause, and `reports` lets them share log records.
 
 mod capture;
-mod pace;
 mod reports;
 mod restore;
+mod throttle;
 mod transfer;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -37,8 +37,8 @@ use ringfleet_proto::peer::Source;
 use ringfleet_proto::wire::RunHeader;
 use ringfleet_runs::image_buffers;
 
-use self::pace::{Pace, Reading};
 use self::reports::Reports;
+use self::throttle::{LoadSample, Throttle};
 use self::transfer::Upload;
 use crate::action::Action;
 use crate::dead_letters::DeadLetterLog;
@@ -55,27 +55,28 @@ use crate::residence::{Residence, State, explain};
 /// The state of this node's copy of the shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// The source still runs it.
+    /// The source still runs the shard.
     Serving,
-    /// It accepts nothing new. Waits for this route version, and until accepted messages are handled or set aside (`backlog`).
+    /// The shard accepts nothing new. The step waits for this route version, and until accepted messages are handled or
+    /// set aside (`backlog`).
     Pausing(u64),
     Capturing,
-    /// Waits for this route version, after which everything it sent is handled or in our channels.
+    /// The step waits for this route version, after which all that the shard sent is handled or in this node's channels.
     Flushing(u64),
-    /// Waits until each message it sent is acknowledged or recalled.
+    /// The step waits until each message that the shard sent is acknowledged or recalled.
     Recalling,
-    /// On no device of this node.
+    /// The shard is on no device of this node.
     Absent,
     Assigning,
-    /// Resident without actors, or closed with the first pieces of its image.
+    /// The shard is resident without actors, or closed with the first pieces of its image.
     Empty,
     LoadingPiece,
     Loading,
-    /// Resident with its actors and parked timers. No message can reach it.
+    /// The shard is resident with its actors and parked timers. No message can reach it.
     Loaded,
     /// A capture removes the parked timers, which a release would count as dead letters.
     Unloading,
-    /// Being restored with running timers.
+    /// The shard is being restored with running timers.
     Starting,
     Releasing,
     Finished,
@@ -105,7 +106,7 @@ struct Migration {
     step: Step,
     /// The pieces of the image before its last.
     pieces: Vec<ShardImage>,
-    /// How many of them the device has restored.
+    /// How many of those pieces the device has restored.
     pieces_loaded: usize,
     /// The size of the pieces to capture; `None` for a target that takes only whole images.
     piece_bytes: Option<u32>,
@@ -122,21 +123,21 @@ struct Migration {
     marks: Vec<Mark>,
     /// The last segment of a durable topic that may have messages of the shard.
     published: u64,
-    /// The same for its provenance.
+    /// The last segment of provenance that may have records of the shard.
     provenance: u64,
     /// Senders that were refused during the pause, with the generations of their channels.
     refused: BTreeMap<Source, u32>,
     /// The staging slot of a move between two members of a group.
     slot: Option<u8>,
     upload: Option<Upload>,
-    /// What has arrived of the next piece, and the bytes of the pieces before it.
+    /// The bytes that have arrived of the next piece, and the size of the pieces before it.
     download: Vec<u8>,
     downloaded: usize,
-    /// From when the source may pause a shard that leaves the node.
+    /// The earliest time at which the source may pause a shard that leaves the node.
     turn_ns: u64,
     /// When the source paused the shard, or its first chunk came to the target.
-    began: Option<Reading>,
-    /// What it has to report with its batch.
+    began: Option<LoadSample>,
+    /// The events that the migration has yet to report with its batch.
     events: Vec<MigrationEvent>,
     prepared: bool,
     failed: bool,
@@ -317,7 +318,7 @@ impl Migration {
     }
 }
 
-/// What migration borrows from the node.
+/// The parts of the node that migration borrows.
 pub(crate) struct Context<'a> {
     pub now: Now,
     pub links: &'a Links,
@@ -336,13 +337,13 @@ pub(crate) struct Context<'a> {
 /// The migrations from or to this node.
 #[derive(Debug, Default)]
 pub(crate) struct Migrations {
-    /// Oldest first.
+    /// The migrations, oldest first.
     all: Vec<Migration>,
-    pace: Pace,
+    throttle: Throttle,
     reports: Reports,
-    /// In place of [`TRANSFER_PIECE_BYTES`].
+    /// A size of pieces that replaces [`TRANSFER_PIECE_BYTES`].
     piece_bytes: Option<u32>,
-    /// Takes so many milliseconds off the delays of an image's timers.
+    /// A function that takes so many milliseconds off the delays of an image's timers.
     age_image: Option<fn(ShardImage, u32) -> ShardImage>,
 }
 
@@ -359,9 +360,9 @@ impl Migrations {
         self.age_image = Some(age);
     }
 
-    /// Ends the rests between batches for good.
+    /// Ends the cooldown between batches for good.
     pub fn hurry(&mut self) {
-        self.pace.is_hurried = true;
+        self.throttle.is_off = true;
     }
 
     /// A device answered [`ringfleet_abi::Control::Capture`] with this image.
@@ -379,7 +380,7 @@ impl Migrations {
         }
     }
 
-    /// The same for a piece that is not the last.
+    /// A device answered [`ringfleet_abi::Control::CapturePiece`] with a piece that is not the last.
     pub fn handle_captured_piece(&mut self, shard: ShardId, piece: ShardImage, cx: &mut Context<'_>) {
         let migration = self.all.iter_mut().find(|migration| migration.controls(shard));
         if let Some(migration) = migration.filter(|migration| migration.step == Step::Capturing) {
@@ -424,7 +425,7 @@ impl Migrations {
     /// Takes every step that is possible now. If there was one, returns the shards whose migration has finished.
     pub fn advance(&mut self, cx: &mut Context<'_>) -> Option<Vec<ShardId>> {
         let (mut finished, mut progress) = (Vec::new(), false);
-        let (turn_ns, mut paused) = (self.pace.next_turn_ns(&self.all), 0);
+        let (turn_ns, mut paused) = (self.throttle.next_turn_ns(&self.all), 0);
         for at in 0..self.all.len() {
             let (earlier, [migration, later @ ..]) = self.all.split_at_mut(at) else { break };
             migration.wake_ns = None;
@@ -448,7 +449,7 @@ impl Migrations {
             progress |= migration.messages.len() != messages;
             paused += usize::from(!had_begun && migration.began.is_some() && !migration.is_target);
             if migration.step == Step::Finished {
-                migration.began.into_iter().for_each(|began| self.pace.charge(began, Reading::of(cx)));
+                migration.began.into_iter().for_each(|began| self.throttle.charge(began, LoadSample::of(cx)));
                 migration.finish(cx);
                 finished.push(migration.shard());
             } else {
@@ -522,7 +523,7 @@ impl Migrations {
         }
     }
 
-    /// This incarnation ends. Returns how many messages and timers are lost with its migrations.
+    /// Ends this incarnation. Returns how many messages and timers are lost with its migrations.
     pub fn abandon(&mut self, ledger: &mut Ledger) -> u64 {
         self.reports = Reports::default();
         let mut lost = 0;

@@ -54,7 +54,7 @@ impl Reports {
         self.0.iter().filter_map(|batch| batch.due_ns).min()
     }
 
-    /// Takes what the migration has to report.
+    /// Adds a migration's events to the batches of their kinds.
     pub fn hold(&mut self, now_ns: u64, migration: &mut Migration) {
         let id = migration.view.id;
         for event in migration.events.drain(..) {

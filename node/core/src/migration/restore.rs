@@ -13,11 +13,11 @@ use crate::residence::{Resident, State, shard_of};
 
 #[derive(Clone, Copy, Debug)]
 enum Goal {
-    /// Undecided: occupy the room there, and execute nothing.
+    /// The migration is undecided: the copy occupies its room there, and executes nothing.
     Reserve(Location, Epoch),
-    /// The shard is ours.
+    /// The shard is this node's, and runs there.
     Run(Location, Epoch),
-    /// It is not.
+    /// The shard is not this node's, and its copy here is dropped.
     Discard,
 }
 

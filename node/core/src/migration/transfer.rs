@@ -1,4 +1,4 @@
-//! Sends a captured shard to its target in acknowledged chunks (C8, C9). After a reconnect it resumes at the last acknowledgement.
+//! Sends a captured shard to its target in chunks, with a sliding window and cumulative acknowledgements (C8, C9). After a reconnect it resumes at the last acknowledgement.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use ringfleet_proto::peer::{Lane, LinkId, Source};
 use ringfleet_proto::wire::transfer::{TRANSFER_SINCE, Trailer, Transfer};
 use ringfleet_runs::image_buffers;
 
-use super::pace::Reading;
+use super::throttle::LoadSample;
 use super::{Context, Migration, Migrations, Step};
 use crate::action::Action;
 use crate::effects::Effects;
@@ -19,9 +19,9 @@ use crate::links::Links;
 /// An unfinished transfer at the source.
 #[derive(Debug, Default)]
 pub(super) struct Upload {
-    /// Each with the position of its end: the pieces so far, and finally the last piece and the trailer.
+    /// The pieces so far, and finally the last piece and the trailer. Each has the position of its end.
     parts: Vec<(usize, Arc<Vec<u8>>)>,
-    /// Where the last piece begins, once it is there.
+    /// The position at which the last piece begins, once it is there.
     last_at: Option<usize>,
     /// The link that carries the unacknowledged chunks.
     link: Option<LinkId>,
@@ -46,7 +46,7 @@ impl Upload {
         self.last_at.is_some() && self.acknowledged == self.available()
     }
 
-    /// `None` if all that is available has been sent.
+    /// The next chunk and its length; `None` if all available bytes have been sent.
     fn next_chunk(&self, id: u64) -> Option<(Transfer<'_>, usize)> {
         let (end, part) = self.parts.get(self.parts.partition_point(|(end, _)| *end <= self.sent))?;
         let rest = &part[part.len() - (end - self.sent)..];
@@ -94,14 +94,14 @@ impl Migration {
         slots.iter().all(is_ours) && slots.chunk_by(|slot, next| next.continues(slot)).all(is_whole)
     }
 
-    /// The error is the reason to abort, and whether it is a lack of room.
+    /// Adds a chunk to the piece that is arriving. The error is the reason to abort, and whether it is a lack of room.
     fn receive_chunk(
         &mut self,
         (end, is_last): (usize, bool),
         chunk: &[u8],
         cx: &mut Context<'_>,
     ) -> Result<(), (String, bool)> {
-        self.began.get_or_insert(Reading::of(cx));
+        self.began.get_or_insert(LoadSample::of(cx));
         if is_last {
             self.times.arriving.get_or_insert(cx.now.mono_ns);
         }
@@ -126,7 +126,8 @@ impl Migration {
         if !filters.iter().zip(&unread).all(|(filter, slots)| self.are_unread_of(filter.source, slots, cx)) {
             return Err(("the transfer is corrupt: an unread message is not its channel's".to_owned(), false));
         }
-        // Before the commit, so that even the first refusal tells a sender exactly what was handled.
+        // The filters are imported before the commit, so that even the first refusal tells a sender exactly which
+        // messages were handled.
         if !cx.inbound.import(self.shard(), &filters, cx.now.mono_ns) {
             return Err(("the target tracks too many sessions to take the shard's".to_owned(), true));
         }

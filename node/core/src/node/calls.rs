@@ -7,7 +7,7 @@ use ringfleet_control::topics::TopicView;
 use ringfleet_proto::durable::ShardImage;
 
 use super::NodeProto;
-use crate::borders::Trespass;
+use crate::borders::AccessDenial;
 use crate::buffers::RunStats;
 use crate::flow::FlowReport;
 use crate::jobs::{GroupStats, Job, StoredShard};
@@ -41,7 +41,7 @@ impl NodeProto {
         self.migrations.set_image_ageing(age);
     }
 
-    /// From now on, shards leave without rests for the node's other work.
+    /// Ends the cooldown between migrations for good, so that shards leave as fast as they can.
     pub fn hurry_migrations(&mut self) {
         self.migrations.hurry();
     }
@@ -113,7 +113,7 @@ impl NodeProto {
         self.with_durable(|durable, cx| durable.read_shadow(ticket, device, shard, cx))
     }
 
-    /// The shell has read all that it wants of a shadow.
+    /// Drops a shadow that the shell has finished reading.
     pub fn drop_shadow(&mut self, ticket: u64) {
         self.with_durable(|durable, cx| durable.drop_shadow(ticket, cx));
     }
@@ -131,7 +131,7 @@ impl NodeProto {
         self.topics.has_unconfirmed_publishes()
     }
 
-    /// What topics have counted.
+    /// The counters of topics.
     #[must_use]
     pub fn topic_stats(&self) -> TopicStats {
         self.topics.stats()
@@ -160,7 +160,7 @@ impl NodeProto {
         self.dictionaries.set_budget(bytes);
     }
 
-    /// What the dictionaries hold and have refused.
+    /// The size of the dictionaries, and the counts of refused texts.
     #[must_use]
     pub fn key_text_stats(&self) -> KeyTextStats {
         self.dictionaries.stats()
@@ -184,8 +184,8 @@ impl NodeProto {
     }
 
     /// The accesses that were denied since the last call, for the audit log.
-    pub fn take_trespasses(&mut self) -> Vec<Trespass> {
-        self.links.borders.take_trespasses()
+    pub fn take_denials(&mut self) -> Vec<AccessDenial> {
+        self.links.borders.take_denials()
     }
 
     // ---- runs and trunks ----
@@ -195,7 +195,7 @@ impl NodeProto {
         self.buffers.take_stats(self.trunks.take_stats())
     }
 
-    /// Only the channels of sets with so many shards join this node's trunks to others.
+    /// Sets the least number of shards that a set needs for its channels to join this node's trunks to others.
     pub fn set_trunk_shards_min(&mut self, shards: u16) {
         self.outbound.set_trunk_shards_min(shards);
     }

@@ -27,7 +27,7 @@ impl NodeProto {
         self.link_up_in(now, link, peer, version, Scope::default());
     }
 
-    /// Like [`NodeProto::link_up`], for a client that reaches this scope and not all of the tenant `default`.
+    /// A link is up as for [`NodeProto::link_up`], and its client reaches this scope instead of all of the tenant `default`.
     pub fn link_up_in(&mut self, now: Now, link: LinkId, peer: PeerIdentity, version: u16, scope: Scope) {
         assert!(link != SELF_LINK, "the highest link id is the node's link to itself");
         if let Some(old) = self.links.to_peer(peer) {
@@ -104,7 +104,7 @@ impl NodeProto {
     }
 
     /// Dials the new members of a view, and closes the links to those that it has fenced.
-    pub(super) fn meet_members(&mut self, now: Now, view: &NodeView) {
+    pub(super) fn connect_members(&mut self, now: Now, view: &NodeView) {
         self.links.update_dials(now, view, self.config.node);
         for link in self.links.to_fenced(view.index) {
             self.close(now, link, CloseReason::Fenced);
@@ -122,10 +122,10 @@ impl NodeProto {
         self.handle_bytes(now, link, lane, FrameBytes::borrowed(frame))
     }
 
-    /// As [`NodeProto::handle_frame`], but runs refer to the frame itself and not to a copy.
+    /// A frame has come as for [`NodeProto::handle_frame`], but runs refer to the frame itself and not to a copy.
     ///
     /// # Errors
-    /// The same.
+    /// As for [`NodeProto::handle_frame`].
     pub fn handle_shared_frame(
         &mut self,
         now: Now,
@@ -170,7 +170,7 @@ impl NodeProto {
         if let Some(request) = KeyRequest::decode(link.version, bytes)? {
             match (lane, request) {
                 _ if !peer.source().is_client() => return Err(ProtocolError::WrongLane),
-                // It stays in order with the messages around it.
+                // A naming stays in order with the messages around it.
                 (Lane::Data, KeyRequest::Name { placement_index, .. }) => {
                     if link.is_holding() || self.must_wait_for(now, placement_index) {
                         return self.hold(now, id, bytes, placement_index);
@@ -231,7 +231,7 @@ impl NodeProto {
                 Ok(())
             }
             (Lane::Answers, Frame::Pressure(frame)) if !peer.source().is_client() => {
-                self.flow.heard(id, frame.pressure());
+                self.flow.handle_peer_pressure(id, frame.pressure());
                 Ok(())
             }
             (Lane::Answers, Frame::Answers(answers)) => {
@@ -242,7 +242,7 @@ impl NodeProto {
                     return Err(ProtocolError::WrongSource);
                 }
                 self.outbound.handle_answers(now, incarnation, answers.iter());
-                self.report_left();
+                self.report_handovers();
                 Ok(())
             }
             (Lane::Answers, Frame::Goodbye(_)) => {
@@ -259,9 +259,10 @@ impl NodeProto {
         let idle = self.links.get(link).is_none_or(|link| !link.is_holding());
         let is_awaited = || self.links.get(link).is_some_and(|link| self.backlog.awaits(now, link.peer.source()));
         let has_room = || self.residence.has_room(now.mono_ns, self.config.pending_worker_max);
-        let is_crowding = |link: &Link| self.trunks.has_crowded(now, link.peer.source(), &self.residence, &self.config);
-        let has_crowded = || self.links.get(link).is_some_and(is_crowding);
-        idle && !self.is_fenced(now) && (has_room() && !has_crowded() || is_awaited())
+        let is_congesting =
+            |link: &Link| self.trunks.has_congested(now, link.peer.source(), &self.residence, &self.config);
+        let has_congested = || self.links.get(link).is_some_and(is_congesting);
+        idle && !self.is_fenced(now) && (has_room() && !has_congested() || is_awaited())
     }
 
     /// Gives a frame of messages to admission. Returns false if its sender is fenced.
@@ -277,8 +278,9 @@ impl NodeProto {
         match request {
             Request::Subscribe { id, topic, skip, from, consumed } => {
                 let to = (link, self.links.version_of(link) >= PACKED_SINCE);
-                let visitor = self.links.get(link).map(|link| &link.visitor).filter(|it| it.may_subscribe(topic));
-                let (topic, from) = (visitor.map(|it| (it.tenant, topic)), from.map(|from| (from, consumed)));
+                let client_scope =
+                    self.links.get(link).map(|link| &link.client_scope).filter(|it| it.may_subscribe(topic));
+                let (topic, from) = (client_scope.map(|it| (it.tenant, topic)), from.map(|from| (from, consumed)));
                 if !topic.is_some_and(|topic| self.topics.subscribe((session, id), to, topic, skip, from)) {
                     self.effects.refuse_request(link, id, Refusal::TooMany);
                 }

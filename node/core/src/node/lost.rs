@@ -50,7 +50,7 @@ impl NodeProto {
         self.effects.cancel_for(device);
         self.flow.reset_device(device);
         let account = self.residence.reset_device(device, false);
-        self.go_on_without();
+        self.resume_after_loss();
         self.member_closed(now, device, 0);
         account
     }
@@ -62,7 +62,7 @@ impl NodeProto {
         let member = self.residence.member_at(device, nth);
         self.vacate(device, member);
         let done = self.residence.reset_queues(member);
-        self.go_on_without();
+        self.resume_after_loss();
         done
     }
 
@@ -70,7 +70,7 @@ impl NodeProto {
     pub fn member_closed(&mut self, now: Now, device: DeviceIndex, nth: u16) {
         self.now = now;
         self.residence.mark_closed(self.residence.member_at(device, nth), now);
-        self.report_left();
+        self.report_handovers();
     }
 
     /// A new device, of the same size, has taken the place of one that was lost.
@@ -79,7 +79,7 @@ impl NodeProto {
         self.flow.reset_device(device);
         self.residence.reset_device(device, true);
         self.residence.submit(device, self.lease.control(), &mut self.effects);
-        self.residence.tell_sets(&mut self.effects);
+        self.residence.send_new_sets(&mut self.effects);
         self.residence.commit_routes(&mut self.effects);
         self.member_back(now, device, 0);
     }
@@ -89,7 +89,7 @@ impl NodeProto {
         self.now = now;
         let workers = self.residence.mark_back(self.residence.member_at(device, nth), now);
         self.flow.reset_workers(device, workers);
-        self.report_left();
+        self.report_handovers();
     }
 
     /// Whether any member of any device is here.
@@ -98,7 +98,7 @@ impl NodeProto {
         self.residence.has_workers()
     }
 
-    /// Forgets the shards of a member that is gone, and what was accepted for them.
+    /// Forgets the shards of a member that is gone, and the messages that were accepted for them.
     fn vacate(&mut self, device: DeviceIndex, member: usize) {
         let workers = self.residence.mark_lost(member);
         self.flow.reset_workers(device, workers);
@@ -120,11 +120,11 @@ impl NodeProto {
         self.residence.leave_with(member, &shards, self.now, &self.outbound);
     }
 
-    /// Does what waited for shards that were lost.
-    fn go_on_without(&mut self) {
+    /// Takes the steps that have waited for shards which were lost.
+    fn resume_after_loss(&mut self) {
         self.residence.remove_sets(&mut self.effects);
         self.residence.commit_routes(&mut self.effects);
-        self.report_left();
+        self.report_handovers();
         self.residence.report_applied(&mut self.effects);
     }
 }

@@ -37,7 +37,7 @@ use crate::dead_letters::DeadLetterLog;
 use crate::durability::Durable;
 use crate::effects::Effects;
 use crate::egress::Parked;
-use crate::flow::Flow;
+use crate::flow::FlowControl;
 use crate::inbound::{Acks, Inbound, InboundConfig};
 use crate::key_texts::Dictionaries;
 use crate::lease::Lease;
@@ -59,7 +59,7 @@ const SELF_LINK: LinkId = LinkId(u64::MAX);
 #[derive(Debug)]
 pub struct NodeProto {
     config: NodeConfig,
-    /// The last time that the shell told.
+    /// The last time that the shell has reported.
     now: Now,
     lease: Lease,
     effects: Effects,
@@ -74,7 +74,7 @@ pub struct NodeProto {
     outbound: Outbound,
     replies: Replies,
     parked: Parked,
-    flow: Flow,
+    flow: FlowControl,
     buffers: Buffers,
     backlog: Backlog,
 
@@ -114,7 +114,7 @@ impl NodeProto {
             replies: Replies::default(),
             parked: Parked::default(),
             admission: Admission::default(),
-            flow: Flow::new(&config),
+            flow: FlowControl::new(&config),
             buffers: Buffers::default(),
             backlog: Backlog::default(),
             migrations: Migrations::default(),
@@ -132,7 +132,7 @@ impl NodeProto {
 
     // ---- coordinator and devices ----
 
-    /// A view has come from the coordinator. One that is not younger than the last is ignored.
+    /// A view has come from the coordinator. One that is not newer than the last is ignored.
     pub fn handle_view(&mut self, now: Now, view: &NodeView) {
         if view.index <= self.residence.view_index() || self.lease.is_revoked() {
             return;
@@ -144,7 +144,7 @@ impl NodeProto {
             self.effects.push(Action::Fenced);
             return;
         }
-        self.links.see_members(view);
+        self.links.adopt_members(view);
         self.links.borders.handle_view(view, &mut self.residence, &mut self.effects);
         self.outbound.handle_view(now, view);
         self.topics.handle_view(now.mono_ns, view, self.config.incarnation.0);
@@ -154,27 +154,27 @@ impl NodeProto {
         self.inbound.forget_nodes(|incarnation| view.fence(incarnation) == Fence::Fenced);
         self.dictionaries.handle_view(view, self.config.incarnation.0);
         self.producers.handle_view(view, self.config.incarnation.0);
-        self.see_groups(now, view);
+        self.adopt_groups(now, view);
         self.migrations.handle_view(now, view, self.config.incarnation.0, &mut self.ledger);
         self.backlog.handle_view(now, view);
         self.place(view);
-        self.report_left();
-        self.meet_members(now, view);
+        self.report_handovers();
+        self.connect_members(now, view);
         self.release_held(now);
     }
 
-    /// A device has said something.
+    /// A device has reported a status.
     pub fn handle_status(&mut self, now: Now, device: DeviceIndex, status: Status) {
         self.now = now;
         let is_taken = self.flow.handle_status(device, status, &mut self.dead_letters)
             || self.with_durable(|durable, cx| durable.handle_status(device, status, cx))
             || self.with_migrations(|migrations, cx| migrations.handle_status(device, status, cx));
         if !is_taken {
-            self.placement_status(device, status);
+            self.handle_placement_status(device, status);
         }
     }
 
-    /// The lease lasts until then, on both clocks (C2). The first one makes the node begin.
+    /// The lease is renewed until these times of both clocks (C2). The first lease makes the node begin.
     pub fn handle_lease(&mut self, now: Now, end_mono_ns: u64, end_wall_ms: u64) {
         if self.is_fenced(now) {
             self.outbound.restart_relief(now);
@@ -200,7 +200,7 @@ impl NodeProto {
 
     /// Repeats the bindings of a device that has been told again to load a table.
     pub fn bind_tables_again(&mut self, device: DeviceIndex) {
-        self.residence.tell_tables(device, None, &mut self.effects);
+        self.residence.send_tables(device, None, &mut self.effects);
     }
 
     /// Sets the memory up to which the hashed shards of each CPU device grow. Call before the first view.
@@ -228,7 +228,7 @@ impl NodeProto {
         self.regulate();
     }
 
-    /// The same for messages that a device has sorted and packed.
+    /// A device has sorted and packed messages into a bundle. The limit of [`NodeProto::handle_egress`] applies.
     pub fn handle_bundle(&mut self, now: Now, device: DeviceIndex, bundle: Bundle) {
         self.now = now;
         self.outbound.set_now(now);
@@ -251,10 +251,10 @@ impl NodeProto {
         let has_moved = queue.is_awaited() && queue.done_total() < done_total;
         queue.set_done(now.mono_ns, done_total);
         queue.timer.finished(now.mono_ns, done_total);
-        self.completion().finish_done(device, worker);
+        self.completion().complete_finished(device, worker);
         self.backlog_handler().finish_skip(device, worker);
         if has_moved {
-            self.residence.awaited_moved(device, worker, now, &self.outbound, &mut self.effects);
+            self.residence.note_hold_progress(device, worker, now, &self.outbound, &mut self.effects);
         }
     }
 
@@ -271,7 +271,7 @@ impl NodeProto {
 
     // ---- counters ----
 
-    /// What has been counted (C7).
+    /// The node's message counters (C7).
     #[must_use]
     pub fn ledger(&self) -> Ledger {
         let (out, inbound) = (self.outbound.stats(), self.inbound.stats());
@@ -296,14 +296,14 @@ impl NodeProto {
         self.traffic.take(self.now.mono_ns, |set| self.residence.set(SetId(set)).is_some())
     }
 
-    /// For each worker of a device: the depth of its ingress queue, and the delays since the last call.
+    /// The depth of each worker's ingress queue on a device, with its delays since the last call.
     pub fn take_queue_delays(&mut self, device: DeviceIndex) -> impl ExactSizeIterator<Item = (u64, Histogram)> {
         let queues = self.residence.queues_mut(device).iter_mut();
         queues.map(|queue| (queue.depth(), std::mem::take(&mut queue.timer.delay)))
     }
 
-    /// This incarnation is fenced or ends: reports what it holds as lost. Returns how many messages. Whatever the devices had
-    /// published must have been handed over before; nothing is accepted, sent or answered afterwards (C2, C7).
+    /// Ends this incarnation, and counts the messages that it holds as lost. Returns how many. The devices' output must
+    /// have been handed over before. Nothing is accepted, sent or answered afterwards (C2, C7).
     pub fn abandon(&mut self, reason: LostReason) -> u64 {
         self.lease.revoke();
         let members = 0..self.residence.member_count();
@@ -320,7 +320,7 @@ impl NodeProto {
         self.residence.resident_count()
     }
 
-    fn see_groups(&mut self, now: Now, view: &NodeView) {
+    fn adopt_groups(&mut self, now: Now, view: &NodeView) {
         if !self.durable.ignores(view) {
             self.now = now;
             self.with_durable(|durable, cx| durable.handle_view(view, cx));

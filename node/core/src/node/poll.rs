@@ -16,13 +16,13 @@ use crate::scans::Scans;
 /// The outcome of asking one part for an action.
 pub(super) enum Polled {
     Action(Action),
-    /// Something went from this node to itself: look again.
+    /// A frame went from this node to itself, so there may be new actions.
     Looped,
     Nothing,
 }
 
 impl NodeProto {
-    /// Time has passed.
+    /// Handles every timeout that is due.
     pub fn handle_timeout(&mut self, now: Now) {
         self.now = now;
         self.outbound.handle_timeout(now);
@@ -30,10 +30,10 @@ impl NodeProto {
             self.outbound.relieve(now);
             self.regulate();
         }
-        self.trunk_handler().look_at_lag();
+        self.trunk_handler().check_lag();
         self.inbound.expire(now.mono_ns);
         self.parked.expire(now, |message| self.dead_letters.record(message, DeadReason::ClientGone, &mut self.ledger));
-        self.report_left();
+        self.report_handovers();
         self.residence.advance_waits(now, &mut self.effects);
         self.settle_routes();
         self.links.dial(now, &mut self.effects);
@@ -49,7 +49,7 @@ impl NodeProto {
             self.trunks.due_ns(),
             self.links.due_ns(),
             self.parked.due_ns(),
-            self.residence.left_due_ns(self.now),
+            self.residence.handovers_due_ns(self.now),
             self.residence.waits_due_ns(),
             self.residence.detours_due_ns(self.now, &self.outbound),
         ];
@@ -116,7 +116,7 @@ impl NodeProto {
                 self.outbound.handle_answer(now, self.config.incarnation, answer);
             }
             self.settle_routes();
-            self.report_left();
+            self.report_handovers();
             return Polled::Looped;
         }
         let mut frame = self.effects.spare_frame();
@@ -155,7 +155,7 @@ impl NodeProto {
         self.effects.recycle(frame);
     }
 
-    /// Returns whether anything changed.
+    /// Lets migrations take their steps, and residence follow. Returns whether anything changed.
     fn advance_migrations(&mut self) -> bool {
         if self.migrations.is_empty() {
             return false;
@@ -165,12 +165,12 @@ impl NodeProto {
         self.residence.remove_sets(&mut self.effects);
         self.residence.commit_routes(&mut self.effects);
         self.settle_routes();
-        self.report_left();
+        self.report_handovers();
         self.residence.report_applied(&mut self.effects);
         true
     }
 
-    /// Returns whether anything changed.
+    /// Lets durability take its steps, and the other parts follow. Returns whether anything changed.
     fn advance_groups(&mut self) -> bool {
         if self.durable.advance_published(self.flow.budget(), &self.residence, &self.dictionaries) {
             self.flow.mark_stale();
@@ -193,14 +193,14 @@ impl NodeProto {
             self.with_durable(Durable::freeze_channels);
             self.residence.remove_sets(&mut self.effects);
             self.settle_routes();
-            self.report_left();
+            self.report_handovers();
         }
         self.residence.commit_routes(&mut self.effects);
         self.residence.report_applied(&mut self.effects);
         progress || advanced.has_answers || !self.effects.is_empty()
     }
 
-    /// Returns whether there may be new actions.
+    /// Lets topics send to their subscribers. Returns whether there may be new actions.
     fn advance_topics(&mut self) -> bool {
         let was_congested = !self.topics.congested().is_empty();
         let has_run = self.topics.advance(self.now.mono_ns, self.flow.budget(), &mut self.effects);

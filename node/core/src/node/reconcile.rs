@@ -6,16 +6,17 @@ use ringfleet_control::NodeView;
 use super::NodeProto;
 
 impl NodeProto {
-    /// Brings sets and shards to what the view says.
+    /// Brings sets and shards to the placement of the view.
     pub(super) fn place(&mut self, view: &NodeView) {
         self.residence.adopt(view, &mut self.effects);
         // Shards that leave first: their routes must lead away before anything new is routed.
         let resident: Vec<ShardId> = self.residence.residents().map(|resident| resident.shard).collect();
         let leaving: Vec<u32> = resident.into_iter().filter_map(|shard| self.take_step(shard)).collect();
         leaving.into_iter().for_each(|slot| self.completion().send_back(slot));
-        // Before anything is assigned: a removed set may make room for one whose shards are to live here now.
+        // Sets are removed before any shard is assigned, because that may make room for a set whose shards are to live
+        // here now.
         self.residence.remove_sets(&mut self.effects);
-        self.residence.tell_sets(&mut self.effects);
+        self.residence.send_new_sets(&mut self.effects);
         for shard in &view.shards {
             if shard.incarnation == self.config.incarnation.0 {
                 self.reconcile(shard.shard_id());
@@ -25,14 +26,14 @@ impl NodeProto {
         self.residence.report_applied(&mut self.effects);
     }
 
-    /// Takes the next step of one shard towards what the view says.
+    /// Takes the next step of one shard towards the placement of the view.
     pub(super) fn reconcile(&mut self, shard: ShardId) {
         if let Some(slot) = self.take_step(shard) {
             self.completion().send_back(slot);
         }
     }
 
-    /// Returns the shard's slot if its queued messages must be sent back.
+    /// Lets residence take a shard's next step. Returns the shard's slot if its queued messages must be sent back.
     fn take_step(&mut self, shard: ShardId) -> Option<u32> {
         let (is_migrating, is_recovering) = (self.migrations.controls(shard), self.durable.is_recovering(shard.set));
         let must_wait = is_recovering || self.durable.awaits_type(shard.set);
@@ -40,7 +41,7 @@ impl NodeProto {
     }
 
     /// Handles a status that no migration, checkpoint or flow control has taken.
-    pub(super) fn placement_status(&mut self, device: DeviceIndex, status: Status) {
+    pub(super) fn handle_placement_status(&mut self, device: DeviceIndex, status: Status) {
         match status {
             Status::Assigned { shard, epoch, .. } => self.residence.assigned(device, shard, epoch),
             Status::AssignFailed { shard, epoch } => {
@@ -50,11 +51,11 @@ impl NodeProto {
                 if self.residence.return_flushed(device, version, &mut self.effects) {
                     self.backlog_handler().requeue_returned(device);
                     self.residence.flushed(device, version, self.now, &self.outbound, &mut self.effects);
-                    self.report_left();
+                    self.report_handovers();
                 }
             }
             Status::Released { shard, epoch } => self.released(device, shard, epoch),
-            // No migration waits for these any more.
+            // No migration waits for these statuses any more.
             Status::Captured { .. } | Status::Restored { .. } | Status::TransferFailed { .. } => {}
             // Logged and counted by the shell; nothing to decide.
             Status::Started { .. }
@@ -96,8 +97,8 @@ impl NodeProto {
         self.residence.settle_routes(self.now, &self.outbound, &mut self.effects);
     }
 
-    pub(super) fn report_left(&mut self) {
-        self.residence.report_left(self.now, &self.lease, &mut self.outbound, &mut self.effects);
+    pub(super) fn report_handovers(&mut self) {
+        self.residence.report_handovers(self.now, &self.lease, &mut self.outbound, &mut self.effects);
     }
 
     /// Shards that the view has here and that no device could take, until they are placed elsewhere.

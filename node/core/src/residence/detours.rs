@@ -23,7 +23,7 @@
 //! so no hold ends between a route to a worker and its commit.
 //!
 //! **Starvation (C9).** Held messages fill spill buffers, and a worker with a full spill takes no input: neither the awaited messages,
-//! if it owns the shard, nor the flush markers. The channel then makes no progress, and the hold ends after [`HOLD_STILL_MS`]. Progress
+//! if it owns the shard, nor the flush markers. The channel then makes no progress, and the hold ends after [`HOLD_STALL_MS`]. Progress
 //! before the flush does not count, because it does not show that markers get through. While the awaited messages progress, a hold may
 //! last longer, as a full channel takes time to drain. But other workers, and those that send to them, may be stalled meanwhile. So a
 //! hold ends after [`HOLD_MS_MAX`] at the latest, before any of them sheds load, and a later hold opens the route. Retries use
@@ -42,42 +42,42 @@ use ringfleet_abi::{DeviceIndex, RouteTarget, WorkerIndex};
 use ringfleet_proto::now::{NS_PER_MS, Now};
 use ringfleet_proto::outbound::{Mark, Outbound};
 
-use super::{DevicePort, Residence};
+use super::{DeviceState, Residence};
 use crate::effects::Effects;
-use crate::limits::{HOLD_PAUSE_MS_FIRST, HOLD_PAUSE_MS_MAX, HOLD_STILL_MS};
+use crate::limits::{HOLD_BACKOFF_MS_FIRST, HOLD_BACKOFF_MS_MAX, HOLD_STALL_MS};
 
 /// Live shards that workers of their own device do not reach directly, by slot of the residence.
 #[derive(Debug, Default)]
 pub(super) struct Detours {
-    /// Messages for these go to egress.
+    /// The shards whose messages go to egress.
     waiting: Vec<u32>,
-    /// Messages for these are held.
+    /// The shards whose messages are held.
     held: Vec<Held>,
-    /// The route table by which they are.
+    /// The version of the route table that holds them.
     version: u64,
     began_ns: u64,
-    /// When it was flushed, or a worker has handled something that is waited for; at first when the holds began.
-    moved_ns: u64,
-    /// No hold begins before.
+    /// The last progress of the holds: their start, their flush, or a worker handling an awaited message.
+    progress_ns: u64,
+    /// The earliest time at which the next hold may begin.
     next_ns: u64,
-    /// The last pause after a hold that was too late; 0: the last one was not.
-    pause_ms: u64,
+    /// The last backoff after a hold that timed out; 0 if the last hold succeeded.
+    backoff_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Held {
     slot: u32,
-    /// The last message in our channel that is to be handled before that which is held; none before the routes are flushed.
+    /// The last message in this node's channel that must be handled before the held ones; `None` before the routes are flushed.
     mark: Option<Mark>,
 }
 
 impl Detours {
-    /// A shard has come.
+    /// Adds a shard that needs a direct route.
     pub(super) fn add(&mut self, slot: u32) {
         self.waiting.push(slot);
     }
 
-    /// A shard leaves.
+    /// Forgets a shard that leaves.
     pub(super) fn remove(&mut self, slot: u32) {
         self.waiting.retain(|&waiting| waiting != slot);
         self.held.retain(|held| held.slot != slot);
@@ -88,8 +88,8 @@ impl Detours {
     }
 }
 
-impl DevicePort {
-    /// Whether it has adopted all that was committed, and nothing else is to be.
+impl DeviceState {
+    /// Whether the device has adopted all committed routes, and no further commit is pending.
     fn is_settled(&self) -> bool {
         self.flushed >= self.version && self.assigning == 0 && !self.routes_changed
     }
@@ -114,7 +114,8 @@ impl Residence {
         for device in (0..self.devices.len() as u16).map(DeviceIndex) {
             self.open_held(device, outbound, effects);
             let is_late = self.hold_due_ns(device, outbound).is_some_and(|due_ns| due_ns <= now.mono_ns);
-            // What is held for shards that have just been opened would go to egress, too: their routes are committed first.
+            // Messages that are held for shards which have just been opened would go to egress too, so those routes are
+            // committed first.
             if is_late && !self.devices[usize::from(device.0)].routes_changed {
                 self.give_up_holds(device, now, effects);
             }
@@ -124,20 +125,20 @@ impl Residence {
         self.report_applied(effects);
     }
 
-    /// The device has handed over all that it sent before it held anything.
+    /// Sets the marks of a device's holds, once the device has handed over all that it sent before they began.
     pub(super) fn holds_flushed(&mut self, device: DeviceIndex, flushed: u64, now: Now, outbound: &Outbound) {
         let detours = &mut self.devices[usize::from(device.0)].detours;
         if detours.version != flushed {
             return;
         }
-        detours.moved_ns = now.mono_ns;
+        detours.progress_ns = now.mono_ns;
         let mut held = std::mem::take(&mut detours.held);
         held.iter_mut().for_each(|held| held.mark = self.await_all(held.slot, outbound));
         self.devices[usize::from(device.0)].detours.held = held;
     }
 
-    /// A worker has handled something that is waited for.
-    pub fn awaited_moved(
+    /// Notes that a worker has handled messages that a hold waits for.
+    pub fn note_hold_progress(
         &mut self,
         device: DeviceIndex,
         worker: WorkerIndex,
@@ -147,31 +148,32 @@ impl Residence {
     ) {
         let port = &mut self.devices[usize::from(device.0)];
         if port.flushed < port.detours.version {
-            // That was for an earlier hold.
+            // The progress was for an earlier hold.
             return;
         }
-        port.detours.moved_ns = now.mono_ns;
+        port.detours.progress_ns = now.mono_ns;
         if !port.workers[usize::from(worker.0)].is_awaited() {
             self.settle_routes(now, outbound, effects);
         }
     }
 
-    /// What is held for a shard waits for all that is under way to it now: what its worker has been given, as messages of a channel that broke
-    /// are there still, and our channel, whose last message is the mark.
+    /// Makes a shard's held messages wait for all that are under way to it now. Those are in its worker's queue, which
+    /// may still have messages of a broken channel, and in this node's channel, whose last message is returned as the
+    /// mark.
     fn await_all(&mut self, slot: u32, outbound: &Outbound) -> Option<Mark> {
         let resident = self.residents[slot as usize]?;
         self.devices[usize::from(resident.device.0)].workers[usize::from(resident.worker.0)].await_accepted();
         outbound.last_of(resident.shard)
     }
 
-    /// Whether something ahead of what is held is still to be handled.
+    /// Whether a message ahead of the held ones has yet to be handled.
     fn is_behind(&self, held: &Held, outbound: &Outbound) -> bool {
         let Some(resident) = self.residents[held.slot as usize] else { return false };
         let queue = &self.devices[usize::from(resident.device.0)].workers[usize::from(resident.worker.0)];
         queue.is_awaited() || held.mark.is_some_and(|mark| outbound.is_waiting(&mark))
     }
 
-    /// Routes those to their workers of which nothing is under way through the agent.
+    /// Opens the direct routes of the held shards to which no message is under way through the agent.
     fn open_held(&mut self, device: DeviceIndex, outbound: &Outbound, effects: &mut Effects) {
         let port = &mut self.devices[usize::from(device.0)];
         if !port.is_settled() || port.detours.held.is_empty() {
@@ -188,7 +190,7 @@ impl Residence {
         let detours = &mut self.devices[usize::from(device.0)].detours;
         detours.held = held;
         if !open.is_empty() {
-            detours.pause_ms = 0;
+            detours.backoff_ms = 0;
         }
         for Held { slot, .. } in open {
             if let Some(resident) = &mut self.residents[slot as usize] {
@@ -199,7 +201,7 @@ impl Residence {
         }
     }
 
-    /// Lets workers hold what they send to shards that wait for a direct route.
+    /// Lets workers hold their messages to the shards that wait for a direct route.
     fn begin_holds(&mut self, device: DeviceIndex, now: Now, effects: &mut Effects) {
         let now_ns = now.mono_ns;
         let port = &mut self.devices[usize::from(device.0)];
@@ -210,11 +212,11 @@ impl Residence {
         let waiting = std::mem::take(&mut port.detours.waiting);
         port.detours.held = waiting.iter().map(|&slot| Held { slot, mark: None }).collect();
         port.detours.version = port.version + 1;
-        (port.detours.began_ns, port.detours.moved_ns) = (now_ns, now_ns);
+        (port.detours.began_ns, port.detours.progress_ns) = (now_ns, now_ns);
         self.route_all(device, &waiting, RouteTarget::Hold, effects);
     }
 
-    /// Workers send to egress what they hold, whatever else the device waits for. A commit must follow.
+    /// Makes workers send their held messages to egress, whatever else the device waits for. A commit must follow.
     pub(super) fn end_holds(&mut self, device: DeviceIndex, effects: &mut Effects) {
         let port = &mut self.devices[usize::from(device.0)];
         if port.detours.held.is_empty() {
@@ -229,8 +231,8 @@ impl Residence {
     fn give_up_holds(&mut self, device: DeviceIndex, now: Now, effects: &mut Effects) {
         self.end_holds(device, effects);
         let detours = &mut self.devices[usize::from(device.0)].detours;
-        detours.pause_ms = Backoff::new(HOLD_PAUSE_MS_FIRST, HOLD_PAUSE_MS_MAX).after(detours.pause_ms);
-        detours.next_ns = now.mono_ns + detours.pause_ms * NS_PER_MS;
+        detours.backoff_ms = Backoff::new(HOLD_BACKOFF_MS_FIRST, HOLD_BACKOFF_MS_MAX).after(detours.backoff_ms);
+        detours.next_ns = now.mono_ns + detours.backoff_ms * NS_PER_MS;
     }
 
     fn route_all(&mut self, device: DeviceIndex, slots: &[u32], target: RouteTarget, effects: &mut Effects) {
@@ -244,23 +246,23 @@ impl Residence {
     /// When the holds of a device are too late: nothing that they wait for has been handled for long, or they have lasted for too long.
     fn hold_due_ns(&self, device: DeviceIndex, outbound: &Outbound) -> Option<u64> {
         let detours = &self.devices[usize::from(device.0)].detours;
-        // Without a mark it is the flush that is waited for, and what is handled meanwhile says nothing of it.
+        // A hold without a mark waits for the flush, and messages that are handled meanwhile say nothing about the flush.
         let marks = detours.held.iter().filter_map(|held| held.mark).filter(|mark| outbound.is_waiting(mark));
         let handled_ns = marks.filter_map(|mark| outbound.waits_since_ns(mark.shard()));
-        let moved_ns = handled_ns.fold(detours.moved_ns, u64::max);
-        let due_ns = (moved_ns + HOLD_STILL_MS * NS_PER_MS).min(detours.began_ns + HOLD_MS_MAX * NS_PER_MS);
+        let progress_ns = handled_ns.fold(detours.progress_ns, u64::max);
+        let due_ns = (progress_ns + HOLD_STALL_MS * NS_PER_MS).min(detours.began_ns + HOLD_MS_MAX * NS_PER_MS);
         (!detours.held.is_empty()).then_some(due_ns)
     }
 
     /// When [`Residence::settle_routes`] has something to do by the clock alone.
     pub fn detours_due_ns(&self, now: Now, outbound: &Outbound) -> Option<u64> {
-        let pause_ns = |port: &DevicePort| {
-            // Another event may have advanced the clock past the end of the pause before the timeout is polled.
+        let backoff_end_ns = |port: &DeviceState| {
+            // Another event may have advanced the clock past the end of the backoff before the timeout is polled.
             let can_begin = port.is_settled() && port.detours.held.is_empty();
             let waits = !port.detours.waiting.is_empty() && (can_begin || port.detours.next_ns > now.mono_ns);
             waits.then_some(port.detours.next_ns)
         };
         let holds = (0..self.devices.len() as u16).filter_map(|at| self.hold_due_ns(DeviceIndex(at), outbound));
-        holds.chain(self.devices.iter().filter_map(pause_ns)).min()
+        holds.chain(self.devices.iter().filter_map(backoff_end_ns)).min()
     }
 }

@@ -58,7 +58,7 @@ pub(super) struct Leaving {
     member: usize,
     released_ns: u64,
     phase: Phase,
-    /// Its device was lost: `node::lost` says when that is reported, and its own release never is.
+    /// Whether the shard's device was lost. `node::lost` says when that is reported, and the shard's own release never is.
     lost: bool,
 }
 
@@ -66,21 +66,21 @@ pub(super) struct Leaving {
 enum Phase {
     /// Another flush of the device is under way.
     Waiting,
-    /// Until this version of the device's routes is flushed.
+    /// The release waits until this version of the device's routes is flushed.
     Flushing(u64),
-    /// The last message of it in each channel that has one.
+    /// The release waits for these marks: the shard's last message in each channel that has one.
     Sending(Vec<Mark>),
 }
 
 impl Residence {
-    /// A shard is gone from its device, and the coordinator waits for word of it.
+    /// Begins the handover of a shard that is gone from its device, and whose release the coordinator waits for.
     pub(super) fn leave(
         &mut self,
         &Resident { device, member, shard, epoch, .. }: &Resident,
         now: Now,
         effects: &mut Effects,
     ) {
-        // At most one entry per shard: an earlier one was for a residence that nobody asks for any more.
+        // A shard has at most one entry. An earlier one was for a residence that the coordinator no longer asks about.
         self.leaving.retain(|leaving| leaving.shard != shard);
         if is_deleting(&self.sets, shard) {
             effects.push(Action::ReportReleased { shard, epoch });
@@ -91,12 +91,13 @@ impl Residence {
         self.flush_leaving(device);
     }
 
-    /// These shards, and those that have just been released there, are gone with their member. Nothing more of it comes into our channels.
+    /// Begins the handover of a lost member's shards, including those that were just released there. No further message
+    /// of that member enters this node's channels.
     pub fn leave_with(&mut self, member: usize, shards: &[(ShardId, Epoch)], now: Now, outbound: &Outbound) {
         let device = self.members[member].device;
         self.leaving.retain(|leaving| shards.iter().all(|(shard, _)| *shard != leaving.shard));
         let released_ns = now.mono_ns;
-        // Those that had been released before wait as long as the others now.
+        // Shards that had been released before wait as long as the others now.
         for leaving in self.leaving.iter_mut().filter(|leaving| leaving.member == member && !leaving.lost) {
             (leaving.lost, leaving.released_ns) = (true, released_ns);
         }
@@ -106,19 +107,19 @@ impl Residence {
         self.mark_leaving(|leaving| leaving.member == member, outbound);
     }
 
-    /// Whether something that a lost member has sent is still under way.
+    /// Whether a message that a lost member has sent is still under way.
     pub(super) fn is_leaving_with(&self, member: usize) -> bool {
         self.leaving.iter().any(|leaving| leaving.lost && leaving.member == member)
     }
 
-    /// The view asks for a shard back that does not live here.
-    pub(super) fn leave_unheard(&mut self, shard: ShardId, epoch: Epoch, effects: &mut Effects) {
+    /// Reports the release of a shard that the view asks back and that does not live here.
+    pub(super) fn report_never_assigned(&mut self, shard: ShardId, epoch: Epoch, effects: &mut Effects) {
         if !self.leaving.iter().any(|leaving| leaving.shard == shard) {
             effects.push(Action::ReportReleased { shard, epoch });
         }
     }
 
-    /// Asks for a flush for what waits for one, unless one is under way: one at a time serves all shards that leave meanwhile.
+    /// Asks for a flush if a release waits for one, unless one is under way: one at a time serves all shards that leave meanwhile.
     fn flush_leaving(&mut self, device: DeviceIndex) {
         let port = &mut self.devices[usize::from(device.0)];
         let waits = |leaving: &Leaving| leaving.device == device && matches!(leaving.phase, Phase::Waiting);
@@ -137,7 +138,8 @@ impl Residence {
         }
     }
 
-    /// What was sent under routes before `flushed` has been consumed, and its egress handed over.
+    /// Advances the releases that waited for this flush: the messages sent under earlier routes have been consumed, and
+    /// their egress handed over.
     pub(super) fn leaving_flushed(&mut self, device: DeviceIndex, flushed: u64, outbound: &Outbound) {
         let sent = |leaving: &Leaving| {
             leaving.device == device && matches!(leaving.phase, Phase::Flushing(version) if version <= flushed)
@@ -146,7 +148,7 @@ impl Residence {
         self.flush_leaving(device);
     }
 
-    /// Looks up in the channels what those shards have sent that `which` selects.
+    /// Finds the last message in each channel of every leaving shard that `which` selects.
     fn mark_leaving(&mut self, which: impl Fn(&Leaving) -> bool, outbound: &Outbound) {
         let mut shards: Vec<ShardId> =
             self.leaving.iter().filter(|leaving| which(leaving)).map(|leaving| leaving.shard).collect();
@@ -169,7 +171,7 @@ impl Residence {
 
     /// Reports the releases and losses of which nothing is in flight any more. Call it whenever messages were acknowledged or lost, a
     /// flush has ended, or time has passed.
-    pub fn report_left(&mut self, now: Now, lease: &Lease, outbound: &mut Outbound, effects: &mut Effects) {
+    pub fn report_handovers(&mut self, now: Now, lease: &Lease, outbound: &mut Outbound, effects: &mut Effects) {
         self.report_shards(now.mono_ns, lease, outbound, effects);
         self.report_devices(now, effects);
     }
@@ -178,10 +180,10 @@ impl Residence {
         if self.leaving.is_empty() {
             return;
         }
-        self.look_at_marks(outbound);
-        if self.give_up_left(now_ns, lease, outbound) {
-            // Marks of others in the same channels.
-            self.look_at_marks(outbound);
+        self.update_marks(outbound);
+        if self.time_out_handovers(now_ns, lease, outbound) {
+            // Other shards may have marks in the channels that have just broken.
+            self.update_marks(outbound);
         }
         let quiet_ns = self.quiet_ns;
         let sets = &self.sets;
@@ -198,8 +200,8 @@ impl Residence {
         });
     }
 
-    /// Forgets the marks of what does not wait any more.
-    fn look_at_marks(&mut self, outbound: &Outbound) {
+    /// Forgets the marks whose messages no longer wait.
+    fn update_marks(&mut self, outbound: &Outbound) {
         let mut renumbered = false;
         for leaving in &mut self.leaving {
             if let Phase::Sending(marks) = &mut leaving.phase {
@@ -213,14 +215,14 @@ impl Residence {
         }
     }
 
-    /// Reports lost what has waited for too long, or for itself (C9). Says whether there was any.
-    fn give_up_left(&mut self, now_ns: u64, lease: &Lease, outbound: &mut Outbound) -> bool {
+    /// Reports as lost the messages that a handover has awaited for too long, or that wait for their own sender (C9). Returns whether there were any.
+    fn time_out_handovers(&mut self, now_ns: u64, lease: &Lease, outbound: &mut Outbound) -> bool {
         let Self { leaving, members, placement, incarnation, .. } = self;
         let nobody_runs = |shard| {
             let placed = placement.of(shard).filter(|placed| placed.incarnation == *incarnation);
             placed.is_some_and(|placed| members.get(placed.member).is_some_and(Member::is_stale))
         };
-        // By channel and sender, so that each channel breaks once.
+        // The losses are sorted by channel and sender, so that each channel breaks once.
         let mut losing: Vec<(Mark, ShardId)> = Vec::new();
         let mut too_late = false;
         for leaving in leaving {
@@ -252,8 +254,8 @@ impl Residence {
         !losing.is_empty()
     }
 
-    /// When [`Residence::report_left`] has something to do by the clock alone.
-    pub fn left_due_ns(&self, now: Now) -> Option<u64> {
+    /// When [`Residence::report_handovers`] has something to do by the clock alone.
+    pub fn handovers_due_ns(&self, now: Now) -> Option<u64> {
         let due = |leaving: &Leaving| {
             let Phase::Sending(marks) = &leaving.phase else { return None };
             let after_ms = |ms: u64| leaving.released_ns + ms * NS_PER_MS;

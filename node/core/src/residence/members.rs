@@ -6,24 +6,24 @@ use ringfleet_abi::{DeviceIndex, ShardId, WorkerIndex};
 use ringfleet_control::NodeView;
 use ringfleet_proto::now::Now;
 
-use super::{DevicePort, HANDOVER_NS, Placed, Residence, Resident};
+use super::{DeviceState, HANDOVER_NS, Placed, Residence, Resident};
 use crate::action::Action;
 use crate::config::DeviceConfig;
 use crate::effects::Effects;
 use crate::ledger::DeviceAccount;
 use crate::worker_queue::WorkerQueue;
 
-/// What is lost and comes back as one: a device, as coordinators know it.
+/// The unit that is lost and comes back as a whole: a device, as coordinators know it.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) device: DeviceIndex,
-    /// Its workers among those of its device.
+    /// The member's workers among those of its device.
     workers: Range<u16>,
-    /// Its start within this incarnation, from 1; of the last one while none is here.
+    /// The number of the member's latest start within this incarnation, from 1.
     generation: u32,
-    /// Whether that one is here. If not, it was lost.
-    here: bool,
-    /// The generation that is up by the view in use; 0: none.
+    /// Whether that generation is running. If not, it was lost.
+    is_present: bool,
+    /// The generation that the view in use shows as up; 0 if there is none.
     in_view: u32,
     /// When the coordinator is told of the last loss or return, at the earliest; `None`: it knows, or the loss is not complete.
     report_ns: Option<u64>,
@@ -40,7 +40,7 @@ impl Member {
                 device,
                 workers,
                 generation: 1,
-                here: true,
+                is_present: true,
                 in_view: 0,
                 report_ns: None,
             }));
@@ -48,12 +48,12 @@ impl Member {
         all
     }
 
-    /// Whether what the view in use has here is of the generation that is here.
+    /// Whether the member is running, and the view in use has its current generation.
     fn takes_shards(&self) -> bool {
-        self.here && self.in_view == self.generation
+        self.is_present && self.in_view == self.generation
     }
 
-    /// Whether what the view places here belongs to a generation that is lost.
+    /// Whether the shards that the view places on the member belong to a generation that is lost.
     pub(super) fn is_stale(&self) -> bool {
         !self.takes_shards()
     }
@@ -66,7 +66,12 @@ impl Residence {
 
     /// The devices that are not lost as a whole.
     pub fn devices_here(&self) -> Vec<DeviceIndex> {
-        (0..).map(DeviceIndex).zip(&self.devices).filter(|(_, port)| port.here).map(|(device, _)| device).collect()
+        (0..)
+            .map(DeviceIndex)
+            .zip(&self.devices)
+            .filter(|(_, port)| port.is_present)
+            .map(|(device, _)| device)
+            .collect()
     }
 
     pub fn device_of(&self, member: usize) -> Option<DeviceIndex> {
@@ -97,8 +102,8 @@ impl Residence {
     /// Marks a member as lost. Returns its workers.
     pub fn mark_lost(&mut self, member: usize) -> Range<u16> {
         let member = &mut self.members[member];
-        assert!(member.here, "C2: a device is lost once");
-        (member.here, member.report_ns) = (false, None);
+        assert!(member.is_present, "C2: a device is lost once");
+        (member.is_present, member.report_ns) = (false, None);
         member.workers.clone()
     }
 
@@ -110,8 +115,8 @@ impl Residence {
     /// Begins a lost member's next generation. Returns its workers.
     pub fn mark_back(&mut self, member: usize, now: Now) -> Range<u16> {
         let member = &mut self.members[member];
-        assert!(!member.here, "C2: only a device that was lost comes back");
-        (member.here, member.generation) = (true, member.generation + 1);
+        assert!(!member.is_present, "C2: only a device that was lost comes back");
+        (member.is_present, member.generation) = (true, member.generation + 1);
         member.report_ns.get_or_insert(now.mono_ns);
         member.workers.clone()
     }
@@ -130,9 +135,9 @@ impl Residence {
     }
 
     /// Forgets all that a device was told. Returns its account.
-    pub fn reset_device(&mut self, device: DeviceIndex, here: bool) -> DeviceAccount {
+    pub fn reset_device(&mut self, device: DeviceIndex, is_present: bool) -> DeviceAccount {
         let port = &mut self.devices[usize::from(device.0)];
-        let fresh = DevicePort { here, ..DevicePort::new(&port.config) };
+        let fresh = DeviceState { is_present, ..DeviceState::new(&port.config) };
         std::mem::replace(port, fresh).account
     }
 
@@ -145,7 +150,7 @@ impl Residence {
 
     /// Whether any member of any device is here.
     pub fn has_workers(&self) -> bool {
-        self.members.iter().any(|member| member.here)
+        self.members.iter().any(|member| member.is_present)
     }
 
     pub fn member_at(&self, device: DeviceIndex, nth: u16) -> usize {
@@ -158,8 +163,8 @@ impl Residence {
         &mut self.devices[usize::from(device.0)].workers[workers.start.into()..workers.end.into()]
     }
 
-    /// Which devices of this node are up by a view.
-    pub(super) fn see_devices(&mut self, view: &NodeView) {
+    /// Notes which generation of each member of this node a view shows as up.
+    pub(super) fn adopt_devices(&mut self, view: &NodeView) {
         let own = view.members.iter().find(|member| member.incarnation == self.incarnation);
         for (member, seen) in self.members.iter_mut().zip(own.iter().flat_map(|node| &node.devices)) {
             member.in_view = if seen.up { seen.generation } else { 0 };
@@ -184,7 +189,7 @@ impl Residence {
     pub(super) fn report_devices(&mut self, now: Now, effects: &mut Effects) {
         for at in 0..self.members.len() {
             if self.report_due_ns(at).is_some_and(|due_ns| due_ns <= now.mono_ns) {
-                let Member { generation, here: up, .. } = self.members[at];
+                let Member { generation, is_present: up, .. } = self.members[at];
                 self.members[at].report_ns = None;
                 effects.push(Action::ReportDevice { device: DeviceIndex(at as u16), generation, up });
             }

@@ -66,25 +66,25 @@ use crate::worker_queue::WorkerQueue;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// The device has been told.
+    /// The device has been told to assign the shard.
     Assigning,
-    /// It is resident; the routes of its set, new to the device, are being adopted.
+    /// The shard is resident, and the device is adopting the routes of its set, which is new there.
     Opening {
-        /// The route table that has them; 0: not told yet.
+        /// The version of the route table that has those routes; 0 before they are sent.
         version: u64,
     },
-    /// It takes messages.
+    /// The shard takes messages.
     Live,
-    /// A migration controls it, and it takes no messages.
+    /// A migration, a checkpoint, a recovery or a change of type controls the shard, and it takes no messages.
     Paused,
-    /// The device's workers adopt routes that lead away from it.
+    /// The device's workers adopt routes that lead away from the shard.
     Flushing {
-        /// The route table.
+        /// The version of that route table.
         version: u64,
     },
-    /// What was accepted for it is being handled.
+    /// The messages that were accepted for the shard are being handled.
     Draining,
-    /// The device has been told to drop it.
+    /// The device has been told to drop the shard.
     Releasing,
 }
 
@@ -92,18 +92,18 @@ pub(crate) enum State {
 pub(crate) struct Resident {
     pub shard: ShardId,
     pub device: DeviceIndex,
-    /// Which of the node's members has its worker.
+    /// The member of the node that has the shard's worker.
     pub member: usize,
     pub worker: WorkerIndex,
     pub epoch: Epoch,
-    /// The epoch that its device knows it by; see `Residence::next_device_epoch`.
+    /// The epoch that the device knows the shard by; see `Residence::next_device_epoch`.
     pub device_epoch: Epoch,
     pub state: State,
-    /// Messages accepted for it and gate markers that its worker is not done with, and channels that are attached to trunks.
+    /// Messages accepted for the shard and gate markers that its worker is not done with, and channels that are attached to trunks.
     pub outstanding: u64,
     /// Messages of clients are refused until the worker's ingress is done to this position and a marker has been pushed.
     pub gate_until: Option<u64>,
-    /// Whether its device routes it to its worker.
+    /// Whether the device routes messages for the shard directly to its worker.
     pub routed: bool,
     /// Whether an image has brought timers. They may be those of earlier code.
     pub was_given_timers: bool,
@@ -111,15 +111,15 @@ pub(crate) struct Resident {
     pub report: bool,
 }
 
-/// What the view says of a shard.
+/// The placement of a shard in the view.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Placed {
     pub node: u32,
     pub incarnation: u64,
     pub epoch: Epoch,
-    /// What coordinators call its device.
+    /// The shard's member, which coordinators call its device.
     pub member: usize,
-    /// Of that member.
+    /// The shard's worker within that member.
     pub worker: u16,
     pub resident: bool,
     pub releasing: bool,
@@ -139,28 +139,28 @@ impl Placed {
     }
 }
 
-/// One device: its queues and what it has been told.
+/// One device: its workers' queues, and the sets and routes that it has been sent.
 #[derive(Debug)]
-struct DevicePort {
+struct DeviceState {
     config: DeviceConfig,
-    /// Whether it is here. If not, it was lost as a whole.
-    here: bool,
-    /// What it was given and has given.
+    /// Whether the device is running. If not, it was lost as a whole.
+    is_present: bool,
+    /// The messages that went to the device and came from it.
     account: DeviceAccount,
     workers: Vec<WorkerQueue>,
     routes: ShardTable<RouteTarget>,
-    /// Sets whose routes it has not been told yet.
+    /// Sets whose routes the device has not been sent yet.
     new_sets: Vec<SetId>,
-    /// Sets whose routes it has been told and has not flushed, with the route version.
+    /// Sets whose routes the device has been sent and has not flushed, with the route version.
     unflushed_sets: Vec<(SetId, u64)>,
     wait: Wait,
     /// Assignments under way.
     assigning: u32,
     /// Shards whose set's routes are being adopted.
     opening: u32,
-    /// Version of its route table.
+    /// The version of the device's route table.
     version: u64,
-    /// The version of which it has said that it is flushed.
+    /// The last version that the device has reported as flushed.
     flushed: u64,
     /// The last version that added a set or paused a shard. No migrated shard starts before it is flushed.
     barrier: u64,
@@ -168,23 +168,23 @@ struct DevicePort {
     routes_changed: bool,
     /// Whether a shard leaves or ingress waits: the commit does not wait for assignments.
     urgent: bool,
-    /// Shards that its workers do not reach directly.
+    /// Shards that the device's workers do not reach directly.
     detours: Detours,
     returning: Return,
-    /// The version that it had flushed when somebody began to wait for a later one, and when that was.
+    /// The version that the device had flushed when a move, checkpoint or deletion began to wait for a later one, and when that was.
     awaited_flush: Option<(u64, u64)>,
-    /// Where the next turn of `poll_ingress` begins.
+    /// The worker with which the next round of `poll_ingress` begins.
     turn: usize,
     /// The first slots of a message whose others are in the next batch of egress.
     partial: Vec<Envelope>,
 }
 
-impl DevicePort {
-    /// Of a device that knows nothing yet.
+impl DeviceState {
+    /// The state of a device that knows no set yet.
     fn new(config: &DeviceConfig) -> Self {
         Self {
             config: *config,
-            here: true,
+            is_present: true,
             account: DeviceAccount::default(),
             workers: (0..config.workers).map(|_| WorkerQueue::new(config.ingress_capacity)).collect(),
             routes: ShardTable::default(),
@@ -206,7 +206,7 @@ impl DevicePort {
         }
     }
 
-    /// Whether it has been told of a set.
+    /// Whether the device has been told of a set.
     fn knows(&self, set: SetId) -> bool {
         self.routes.of(ShardId::new(set, ShardIndex(0))).is_some()
     }
@@ -219,11 +219,11 @@ pub(crate) struct Residence {
     /// Names of the actor types, by their index in the devices' type table.
     types: Vec<String>,
     actors_per_shard: u32,
-    /// Of each CPU device.
+    /// The memory for actors on each CPU device.
     actor_bytes: Option<u64>,
     /// `spec.expire_after` in milliseconds, by set.
     expiring: IdMap<u16, u64>,
-    /// By set, unless it is the default.
+    /// The border of each set whose border is not the default.
     borders: IdMap<u16, ringfleet_abi::Border>,
     /// The ticket of the table in each slot of a set.
     tables: BTreeMap<(SetId, u16), u64>,
@@ -246,13 +246,14 @@ pub(crate) struct Residence {
     /// The last epoch given to a device, for each shard that a migration has assigned here.
     device_epochs: IdMap<ShardId, Epoch>,
 
-    devices: Vec<DevicePort>,
+    devices: Vec<DeviceState>,
     /// The members of all devices, by the index that coordinators know them by.
     members: Vec<Member>,
 
     /// Released shards whose release has not been reported; at most one entry per release under way.
     leaving: Vec<Leaving>,
-    /// Until then, frames of channels that broke for a lost device may still be accepted, so no loss or release is reported.
+    /// No loss or release is reported before this time, because frames of channels that broke for a lost device may
+    /// still be accepted.
     quiet_ns: u64,
 }
 
@@ -276,7 +277,7 @@ impl Residence {
             gated: Vec::new(),
             has_stopped: false,
             device_epochs: IdMap::default(),
-            devices: config.devices.iter().map(DevicePort::new).collect(),
+            devices: config.devices.iter().map(DeviceState::new).collect(),
             members: Member::all_of(&config.devices),
             leaving: Vec::new(),
             quiet_ns: 0,
@@ -320,7 +321,7 @@ impl Residence {
 
     /// Sends a control to a device, unless the device is lost.
     pub fn submit(&self, device: DeviceIndex, control: Control, effects: &mut Effects) {
-        if self.devices[usize::from(device.0)].here {
+        if self.devices[usize::from(device.0)].is_present {
             effects.push(Action::Device { device, control });
         }
     }

@@ -89,8 +89,8 @@ impl Residence {
             || owners.any(|worker| worker.pending() * 4 < worker.pending_max(now_ns, pending_worker_max))
     }
 
-    /// Books envelopes out of a shard; a shard that leaves goes with the last one.
-    pub fn settled(&mut self, slot: u32, count: u64, effects: &mut Effects) {
+    /// Counts off a shard's outstanding work. A shard that is draining is released with the last of it.
+    pub fn sub_outstanding(&mut self, slot: u32, count: u64, effects: &mut Effects) {
         if let Some(resident) = &mut self.residents[slot as usize] {
             resident.outstanding -= count;
             if resident.outstanding == 0 {
@@ -107,16 +107,16 @@ impl Residence {
         let mut gated = std::mem::take(&mut self.gated);
         gated.retain(|&slot| {
             let Some(resident) = &mut self.residents[slot as usize] else { return false };
-            let here = resident.device == device && resident.worker == worker;
+            let is_present = resident.device == device && resident.worker == worker;
             let queue = &mut self.devices[usize::from(device.0)].workers[usize::from(worker.0)];
-            if !here || resident.gate_until.is_none_or(|until| queue.done_total() < until) {
+            if !is_present || resident.gate_until.is_none_or(|until| queue.done_total() < until) {
                 return true;
             }
             resident.gate_until = None;
             // The gate of a shard that leaves goes with it; a marker would come after the release.
             if matches!(resident.state, State::Live | State::Paused) {
                 queue.push(Envelope::gate_marker(resident.shard));
-                queue.book_marker(slot);
+                queue.record_marker(slot);
                 resident.outstanding += 1;
             }
             false

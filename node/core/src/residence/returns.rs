@@ -16,14 +16,14 @@ use ringfleet_proto::now::NS_PER_MS;
 
 use super::Residence;
 use crate::effects::Effects;
-use crate::limits::RINGS_PATIENCE_MS;
+use crate::limits::RINGS_TIMEOUT_MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Return {
     Off,
-    /// Until this route version is flushed.
+    /// The device returns messages until this route version is flushed.
     On(u64),
-    /// Some workers may not know yet that it is over, until this one is.
+    /// The return is over, but some workers may not know that until this route version is flushed.
     Ending(u64),
 }
 
@@ -50,16 +50,16 @@ impl Residence {
         let port = &mut self.devices[usize::from(device.0)];
         let before = port.awaited_flush.filter(|&(flushed, _)| flushed == port.flushed);
         port.awaited_flush = is_awaited.then(|| before.unwrap_or((port.flushed, now_ns)));
-        port.awaited_flush.is_some_and(|(_, since_ns)| since_ns + RINGS_PATIENCE_MS * NS_PER_MS <= now_ns)
+        port.awaited_flush.is_some_and(|(_, since_ns)| since_ns + RINGS_TIMEOUT_MS * NS_PER_MS <= now_ns)
     }
 
-    /// Nobody waits for any device or worker.
+    /// Stops timing all devices and workers, because no move, checkpoint or deletion waits for them.
     pub fn end_watches(&mut self) {
         self.devices.iter_mut().for_each(|port| port.awaited_flush = None);
         self.all_queues().for_each(|queue| queue.watch = None);
     }
 
-    /// Has a device return what is in its rings. A commit must follow.
+    /// Makes a device return the messages in its rings. A commit must follow.
     pub fn begin_return(&mut self, device: DeviceIndex, effects: &mut Effects) {
         self.submit(device, Control::ReturnRings { is_on: true }, effects);
         let version = self.request_flush(device, effects);

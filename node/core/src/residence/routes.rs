@@ -31,7 +31,7 @@ impl Residence {
         for at in 0..self.devices.len() {
             let device = DeviceIndex(at as u16);
             let port = &mut self.devices[at];
-            if port.assigning == 0 && port.returning == Return::Off || port.is_pressed() {
+            if port.assigning == 0 && port.returning == Return::Off || port.is_overdue() {
                 port.urgent |= port.assigning > 0;
                 self.route_new_sets(device, effects);
             }
@@ -105,6 +105,6 @@ impl Residence {
     pub fn is_flushed(&self, device: DeviceIndex, version: u64) -> bool {
         let port = &self.devices[usize::from(device.0)];
         // A device that replaces a lost one counts its versions from the start.
-        !port.here || port.flushed >= version || (port.flushed >= port.version && !port.routes_changed)
+        !port.is_present || port.flushed >= version || (port.flushed >= port.version && !port.routes_changed)
     }
 }

@@ -17,7 +17,7 @@ pub(crate) struct SetEntry {
     pub shards: u16,
     /// The failure policy that devices were last given.
     failures: FailureView,
-    /// Whether it is being deleted: its shards will live nowhere.
+    /// Whether the set is being deleted, so that its shards will live nowhere.
     pub(super) deleting: bool,
     /// The rules that devices were last given.
     rules: Rules,
@@ -68,7 +68,7 @@ impl Residence {
 
     /// Copies a view's sets and placement. No shard moves until it is reconciled.
     pub fn adopt(&mut self, view: &NodeView, effects: &mut Effects) {
-        self.see_devices(view);
+        self.adopt_devices(view);
         self.placement = Default::default();
         for set in &view.sets {
             self.placement.add_set(set.set_id(), set.shards, Placed::default());
@@ -96,7 +96,7 @@ impl Residence {
                 known.failures = set.failures;
                 let knows = |device: &DeviceIndex| self.devices[usize::from(device.0)].knows(id);
                 let devices: Vec<_> = (0..self.devices.len() as u16).map(DeviceIndex).filter(knows).collect();
-                devices.into_iter().for_each(|device| self.tell_set(device, id, effects));
+                devices.into_iter().for_each(|device| self.send_set(device, id, effects));
             }
             return;
         }
@@ -145,13 +145,13 @@ impl Residence {
         }
     }
 
-    /// Forgets what is bound to a set whose next type may read other tables.
+    /// Forgets the tables of a set whose next type may read other ones.
     pub fn unbind_tables(&mut self, set: SetId) {
         self.tables.retain(|(bound, _), _| *bound != set);
     }
 
     /// Repeats a device's bindings of one set, or of all.
-    pub fn tell_tables(&self, device: DeviceIndex, only: Option<SetId>, effects: &mut Effects) {
+    pub fn send_tables(&self, device: DeviceIndex, only: Option<SetId>, effects: &mut Effects) {
         // A device binds no table to a set without a type.
         let (types, tables): (Vec<_>, Vec<_>) = self.tables.iter().partition(|((_, slot), _)| *slot == TYPE_SLOT);
         for (&(set, slot), &table) in types.into_iter().chain(tables) {
@@ -169,33 +169,33 @@ impl Residence {
         let Some(Some(set)) = self.sets.get_mut(usize::from(id.0)) else { return };
         if std::mem::replace(&mut set.rules, rules) != rules {
             for (device, _) in (0..).zip(&self.devices).filter(|(_, port)| port.knows(id)) {
-                self.tell_rules(DeviceIndex(device), id, rules, effects);
+                self.send_rules(DeviceIndex(device), id, rules, effects);
             }
         }
     }
 
-    fn tell_rules(&self, device: DeviceIndex, set: SetId, rules: Rules, effects: &mut Effects) {
+    fn send_rules(&self, device: DeviceIndex, set: SetId, rules: Rules, effects: &mut Effects) {
         let Rules { expire_after_ms, is_recovering } = rules;
         self.submit(device, Control::Configure { set, expire_after_ms, is_recovering }, effects);
     }
 
     /// Tells devices of the sets that they do not know and can know. Ids grow, so what a device knows is never in the way of an older set.
-    pub fn tell_sets(&mut self, effects: &mut Effects) {
+    pub fn send_new_sets(&mut self, effects: &mut Effects) {
         for at in 0..self.devices.len() {
             let sets = (0..).zip(&self.sets).filter_map(|(id, set)| Some((SetId(id), set.as_ref()?.shards)));
             let port = &self.devices[at];
             let oldest = sets.take(port.config.sets_max);
-            let new: Vec<_> = oldest.filter(|(id, _)| port.here && !port.knows(*id)).collect();
+            let new: Vec<_> = oldest.filter(|(id, _)| port.is_present && !port.knows(*id)).collect();
             for (id, shards) in new {
                 let port = &mut self.devices[at];
                 port.routes.add_set(id, shards, RouteTarget::None);
                 port.add_new_set(id);
-                self.tell_set(DeviceIndex(at as u16), id, effects);
+                self.send_set(DeviceIndex(at as u16), id, effects);
             }
         }
     }
 
-    fn tell_set(&mut self, device: DeviceIndex, id: SetId, effects: &mut Effects) {
+    fn send_set(&mut self, device: DeviceIndex, id: SetId, effects: &mut Effects) {
         let Some(set) = self.set(id) else { return };
         if let Some(&border) = self.borders.get(&id.0) {
             self.submit(device, Control::Border { set: id, border }, effects);
@@ -211,10 +211,10 @@ impl Residence {
         };
         self.submit(device, control, effects);
         if set.rules != Rules::default() {
-            self.tell_rules(device, id, set.rules, effects);
+            self.send_rules(device, id, set.rules, effects);
         }
-        self.tell_tables(device, Some(id), effects);
-        // With every set, because a device that was restarted knows neither.
+        self.send_tables(device, Some(id), effects);
+        // The memory is sent with every set, because a device that was restarted knows neither.
         if let Some(bytes) = self.actor_bytes {
             self.submit(device, Control::ActorMemory { bytes }, effects);
         }
@@ -246,7 +246,7 @@ impl Residence {
             }
         }
         if is_any_gone {
-            self.tell_sets(effects);
+            self.send_new_sets(effects);
         }
     }
 

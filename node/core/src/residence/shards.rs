@@ -22,26 +22,26 @@ impl Residence {
         effects: &mut Effects,
     ) -> Option<u32> {
         let placed = self.placement.of(shard).copied().unwrap_or_default();
-        let mine = placed.incarnation == self.incarnation;
+        let is_own = placed.incarnation == self.incarnation;
         let slot = self.resident_of.of(shard).copied().unwrap_or(0);
         let Some(slot) = slot.checked_sub(1) else {
-            // What lived on a device that was lost is settled by the report of its loss.
-            if !mine || self.is_on_lost(&placed) || is_migrating {
+            // A shard that lived on a lost device is settled by the report of that loss.
+            if !is_own || self.is_on_lost(&placed) || is_migrating {
                 return None;
             }
             if placed.resident && !is_recovering {
                 self.assign(shard, placed, effects);
             } else if placed.releasing {
-                self.leave_unheard(shard, placed.epoch, effects);
+                self.report_never_assigned(shard, placed.epoch, effects);
             }
             return None;
         };
         let resident = self.at(slot)?;
-        let stays = mine && placed.resident && placed.epoch == resident.epoch;
+        let stays = is_own && placed.resident && placed.epoch == resident.epoch;
         if stays || !matches!(resident.state, State::Assigning | State::Opening { .. } | State::Live) {
             return None;
         }
-        let report = mine && placed.releasing && placed.epoch == resident.epoch;
+        let report = is_own && placed.releasing && placed.epoch == resident.epoch;
         self.begin_release(slot, report, effects);
         (!report).then_some(slot)
     }
@@ -136,7 +136,7 @@ impl Residence {
         self.end_holds(resident.device, effects);
         let device = &mut self.devices[usize::from(resident.device.0)];
         device.detours.remove(slot);
-        // One commit for all shards that leave with this view: the next version.
+        // All shards that leave with this view share one commit: the next version.
         resident.state = State::Flushing { version: device.version + 1 };
         resident.report = report;
         resident.routed = false;
@@ -181,7 +181,7 @@ impl Residence {
         effects: &mut Effects,
     ) {
         let Some(slot) = self.slot_at(device, shard, epoch) else { return };
-        // One that is to be released again by now: nothing has failed that anybody waits for.
+        // The failure does not matter if the shard is to be released by now.
         if let Some(resident) = self.residents[slot as usize]
             && resident.state == State::Assigning
         {
@@ -270,10 +270,10 @@ impl Residence {
     /// Counts the shards that the view has here and that are neither resident nor awaited.
     pub fn shards_failed(&self, is_awaited: impl Fn(ShardId) -> bool) -> usize {
         let is_taken = |shard| self.resident_of.of(shard).is_some_and(|slot| *slot != 0) || is_awaited(shard);
-        // What is placed on a device that was lost waits for the coordinators to hear of that.
+        // A shard that is placed on a lost device waits for the coordinators to hear of the loss.
         let is_lost = |placed: &Placed| self.is_on_lost(placed);
-        let mine = |placed: &Placed| placed.resident && placed.incarnation == self.incarnation;
-        self.placement.iter().filter(|&(shard, placed)| mine(placed) && !is_taken(shard) && !is_lost(placed)).count()
+        let is_own = |placed: &Placed| placed.resident && placed.incarnation == self.incarnation;
+        self.placement.iter().filter(|&(shard, placed)| is_own(placed) && !is_taken(shard) && !is_lost(placed)).count()
     }
 
     /// Has the device of a resident shard restore an image.

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | A shard pauses or leaves, or its member is lost | Its channels |
 //! | A cut, a recovery, backpressure, a late frame or a timestamp that is ahead | The whole trunk |
-//! | A worker is full or crowded for long, refuses a client, is to skip its ingress, or keeps the acknowledgement back | The channels to that worker |
+//! | A worker is full or congested for long, refuses a client, is to skip its ingress, or keeps the acknowledgement back | The channels to that worker |
 //! | A run of the channel itself comes | That channel |
 //! | The link ends, or the trunk is idle | The whole trunk |
 
@@ -18,67 +18,68 @@ use ringfleet_proto::now::{NS_PER_MS, Now};
 use ringfleet_proto::peer::Source;
 use ringfleet_proto::wire::Runs;
 
-use super::{LOOK_NS, Port, Trunk, TrunkHandler, Worker};
+use super::{CHECK_INTERVAL_NS, Channel, Trunk, TrunkHandler, Worker};
 use crate::inbound::Notice;
 use crate::limits::{TRUNK_IDLE_MS, TRUNK_LAG_MS, TRUNK_LAG_MS_MAX, TRUNK_LAG_ROWS};
 use crate::residence::{Resident, State};
-use crate::worker_queue::{Owner, What};
+use crate::worker_queue::{RunKind, RunOwner};
 
-/// The ports to detach, by trunk.
-type Ports = BTreeMap<u32, Vec<usize>>;
+/// The indices of the channels to detach, by trunk.
+type ChannelsByTrunk = BTreeMap<u32, Vec<usize>>;
 
 impl Trunk {
-    fn attached_ports(&self, select: impl Fn(&Port) -> bool) -> Vec<usize> {
-        (0..self.ports.len()).filter(|&at| self.ports[at].group > 0 && select(&self.ports[at])).collect()
+    fn attached_channels(&self, select: impl Fn(&Channel) -> bool) -> Vec<usize> {
+        (0..self.channels.len()).filter(|&at| self.channels[at].group > 0 && select(&self.channels[at])).collect()
     }
 
     /// Whether finished rows have waited too long for their acknowledgement.
     ///
-    /// That takes at least as long as they waited for their own worker. Workers with equally long queues do not hold each other up.
+    /// They must have waited at least as long as they did for their own worker, so that workers with equally long
+    /// queues do not count as holding each other up.
     fn lags(&self, now: Now) -> bool {
         let since = |ns: u64| now.mono_ns.saturating_sub(ns);
-        let held = (self.came - self.handled).saturating_sub(self.waiting);
-        let is_stuck = held >= TRUNK_LAG_ROWS && since(self.moved_ns) >= TRUNK_LAG_MS * NS_PER_MS;
+        let held = (self.received - self.handled).saturating_sub(self.waiting);
+        let is_stuck = held >= TRUNK_LAG_ROWS && since(self.progress_ns) >= TRUNK_LAG_MS * NS_PER_MS;
         let least_ns = if is_stuck { 0 } else { TRUNK_LAG_MS_MAX * NS_PER_MS };
-        self.blocks.iter().take_while(|block| since(block.came_ns) >= least_ns).any(|block| {
-            block.finished_ns.is_some_and(|at| since(at) >= least_ns.max(at.saturating_sub(block.came_ns)))
+        self.blocks.iter().take_while(|block| since(block.received_ns) >= least_ns).any(|block| {
+            block.finished_ns.is_some_and(|at| since(at) >= least_ns.max(at.saturating_sub(block.received_ns)))
         })
     }
 }
 
 impl TrunkHandler<'_> {
-    fn detach(&mut self, ports: Ports, notice: Notice) {
-        ports.into_iter().for_each(|(slot, ports)| self.detach_ports(slot, &ports, notice));
+    fn detach(&mut self, channels: ChannelsByTrunk, notice: Notice) {
+        channels.into_iter().for_each(|(slot, channels)| self.detach_channels(slot, &channels, notice));
     }
 
-    fn detach_ports(&mut self, slot: u32, leaving: &[usize], notice: Notice) {
+    fn detach_channels(&mut self, slot: u32, leaving: &[usize], notice: Notice) {
         if leaving.is_empty() {
             return;
         }
         let trunk = self.trunks.at_mut(slot);
-        // For each port that leaves: the sequence number behind its last row, and how many of its rows wait.
-        let mut ends: Vec<Option<(u64, u64)>> = vec![None; trunk.ports.len()];
+        // Each channel that leaves gets the sequence number behind its last row, and the count of its rows that wait.
+        let mut ends: Vec<Option<(u64, u64)>> = vec![None; trunk.channels.len()];
         for &at in leaving {
-            ends[at] = Some((self.inbound.next_seq(trunk.ports[at].filter) + trunk.ports[at].rows, 0));
+            ends[at] = Some((self.inbound.next_seq(trunk.channels[at].filter) + trunk.channels[at].rows, 0));
         }
-        let groups: BTreeSet<u16> = leaving.iter().map(|&at| trunk.ports[at].group).collect();
+        let groups: BTreeSet<u16> = leaving.iter().map(|&at| trunk.channels[at].group).collect();
         for group in groups {
             let ((device, worker), sharding) = (trunk.workers[usize::from(group) - 1], trunk.sharding);
             self.residence.queue_mut(device, worker).claim_rows((slot, trunk.waiting), sharding, |block, shard| {
-                let at = trunk.port_of(shard);
+                let at = trunk.channel_of(shard);
                 let (end, waiting) = ends[at].as_mut()?;
                 *waiting += 1;
-                trunk.book_out(block, 1);
-                let (Port { filter, resident, .. }, client) = (trunk.ports[at], trunk.of.is_client());
-                Some(Owner { resident, source: trunk.source, client, filter, first_seq: *end - *waiting })
+                trunk.complete_rows(block, 1);
+                let (Channel { filter, resident, .. }, client) = (trunk.channels[at], trunk.sender.is_client());
+                Some(RunOwner { resident, source: trunk.source, client, filter, first_seq: *end - *waiting })
             });
         }
-        for (port, end) in trunk.ports.iter_mut().zip(ends) {
+        for (channel, end) in trunk.channels.iter_mut().zip(ends) {
             let Some((_, waiting)) = end else { continue };
-            self.inbound.detach(port.filter, port.rows, waiting, notice);
-            self.residence.add_outstanding(port.resident, waiting);
-            self.residence.settled(port.resident, 1, self.effects);
-            (port.group, trunk.attached) = (0, trunk.attached - 1);
+            self.inbound.detach(channel.filter, channel.rows, waiting, notice);
+            self.residence.add_outstanding(channel.resident, waiting);
+            self.residence.sub_outstanding(channel.resident, 1, self.effects);
+            (channel.group, trunk.attached) = (0, trunk.attached - 1);
         }
         if trunk.advance(self.now.mono_ns) {
             trunk.acknowledge(self.inbound, true);
@@ -95,7 +96,7 @@ impl TrunkHandler<'_> {
     }
 
     pub(super) fn detach_trunk(&mut self, slot: u32, notice: Notice) {
-        self.detach_ports(slot, &self.trunks.at(slot).attached_ports(|_| true), notice);
+        self.detach_channels(slot, &self.trunks.at(slot).attached_channels(|_| true), notice);
     }
 
     fn detach_trunks(&mut self, notice: Notice, select: impl Fn(&Self, &Trunk) -> bool) {
@@ -106,8 +107,8 @@ impl TrunkHandler<'_> {
     pub(super) fn detach_workers(&mut self, notice: Notice, select: impl Fn(&Trunk, Worker) -> bool) {
         let of = |(slot, trunk): (u32, &Trunk)| {
             let chosen: Vec<bool> = trunk.workers.iter().map(|&worker| select(trunk, worker)).collect();
-            let is_chosen = |port: &Port| chosen[usize::from(port.group) - 1];
-            chosen.contains(&true).then(|| (slot, trunk.attached_ports(is_chosen)))
+            let is_chosen = |channel: &Channel| chosen[usize::from(channel.group) - 1];
+            chosen.contains(&true).then(|| (slot, trunk.attached_channels(is_chosen)))
         };
         self.detach(self.trunks.iter().filter_map(of).collect(), notice);
     }
@@ -115,32 +116,33 @@ impl TrunkHandler<'_> {
     /// Detaches the channels to a worker: all, or those of clients.
     pub fn detach_worker(&mut self, device: DeviceIndex, worker: WorkerIndex, is_for_clients: bool) {
         self.detach_workers(Notice::Busy, |trunk, of| {
-            of == (device, worker) && (!is_for_clients || trunk.of.is_client())
+            of == (device, worker) && (!is_for_clients || trunk.sender.is_client())
         });
     }
 
     /// Detaches the channels to the shards that `select` picks.
     pub fn detach_shards(&mut self, select: impl Fn(&Resident) -> bool) {
-        let is_chosen = |port: &Port| self.residence.at(port.resident).is_some_and(|resident| select(&resident));
-        let ports = self.trunks.iter().map(|(slot, trunk)| (slot, trunk.attached_ports(is_chosen))).collect();
-        self.detach(ports, Notice::Retry);
+        let is_chosen =
+            |channel: &Channel| self.residence.at(channel.resident).is_some_and(|resident| select(&resident));
+        let channels = self.trunks.iter().map(|(slot, trunk)| (slot, trunk.attached_channels(is_chosen))).collect();
+        self.detach(channels, Notice::Retry);
     }
 
     /// Ends the trunks of sources whose links have ended.
     pub fn detach_sources(&mut self, select: impl Fn(Source) -> bool) {
-        self.detach_trunks(Notice::None, |_, trunk| select(trunk.of));
+        self.detach_trunks(Notice::None, |_, trunk| select(trunk.sender));
     }
 
     /// Detaches the channels of these runs, which have left their trunks.
     #[cold]
     pub fn detach_left(&mut self, source: u32, runs: Runs<'_>) {
         let found: BTreeSet<_> = runs.filter_map(|run| self.trunks.attached(source, run.header.shard)).collect();
-        let mut ports = Ports::new();
-        found.into_iter().for_each(|(slot, port)| ports.entry(slot).or_default().push(port));
-        self.detach(ports, Notice::None);
+        let mut channels = ChannelsByTrunk::new();
+        found.into_iter().for_each(|(slot, channel)| channels.entry(slot).or_default().push(channel));
+        self.detach(channels, Notice::None);
     }
 
-    /// Detaches what no longer takes messages. No row may be accepted between such a change and this call.
+    /// Detaches the shards and sets that no longer take messages. No row may be accepted between such a change and this call.
     #[inline]
     pub fn detach_stopped(&mut self) {
         if self.residence.take_stopped() {
@@ -148,32 +150,34 @@ impl TrunkHandler<'_> {
         }
         if std::mem::take(&mut self.trunks.is_stale) {
             self.detach_trunks(Notice::Retry, |handler, it| {
-                !handler.durable.takes_trunk(it.set, it.of.is_client(), u64::MAX)
+                !handler.durable.takes_trunk(it.set, it.sender.is_client(), u64::MAX)
             });
         }
     }
 
     /// Detaches idle trunks, and workers that keep a trunk's acknowledgement back.
-    pub fn look_at_lag(&mut self) {
+    pub fn check_lag(&mut self) {
         let now = self.now;
-        if self.trunks.look_ns.take_if(|look_ns| *look_ns <= now.mono_ns).is_none() {
+        if self.trunks.check_ns.take_if(|check_ns| *check_ns <= now.mono_ns).is_none() {
             return;
         }
-        self.look_at_crowds();
+        self.check_congestion();
         // A session expires only when its trunks have ended.
         let idle_ns = TRUNK_IDLE_MS.min(self.config.session_idle_ms / 2) * NS_PER_MS;
-        let is_idle = |trunk: &Trunk| trunk.blocks.is_empty() && now.mono_ns >= trunk.moved_ns + idle_ns;
+        let is_idle = |trunk: &Trunk| trunk.blocks.is_empty() && now.mono_ns >= trunk.progress_ns + idle_ns;
         self.detach_trunks(Notice::Retry, |_, trunk| is_idle(trunk));
         let late = |(slot, trunk): (u32, &Trunk)| {
-            let oldest = What::Rows { trunk: slot, block: trunk.first_block };
+            let oldest = RunKind::Rows { trunk: slot, block: trunk.first_block };
             let has_it = |&(device, worker): &Worker| self.residence.queue(device, worker).has(oldest);
             let is_late: Vec<bool> = trunk.workers.iter().map(has_it).collect();
-            (slot, trunk.attached_ports(|port| is_late[usize::from(port.group) - 1]))
+            (slot, trunk.attached_channels(|channel| is_late[usize::from(channel.group) - 1]))
         };
         self.detach(self.trunks.iter().filter(|(_, trunk)| trunk.lags(now)).map(late).collect(), Notice::Busy);
-        let pauses =
-            self.trunks.iter().map(|(_, trunk)| LOOK_NS.max(if trunk.blocks.is_empty() { idle_ns / 8 } else { 0 }));
-        let pauses = pauses.chain((!self.trunks.crowds.is_empty()).then_some(LOOK_NS));
-        self.trunks.look_ns = pauses.min().map(|pause_ns| now.mono_ns + pause_ns);
+        let intervals = self
+            .trunks
+            .iter()
+            .map(|(_, trunk)| CHECK_INTERVAL_NS.max(if trunk.blocks.is_empty() { idle_ns / 8 } else { 0 }));
+        let intervals = intervals.chain((!self.trunks.congested.is_empty()).then_some(CHECK_INTERVAL_NS));
+        self.trunks.check_ns = intervals.min().map(|interval_ns| now.mono_ns + interval_ns);
     }
 }

@@ -1,13 +1,13 @@
 //! The receiving end of trunks: runs that mix the shards of a set, and are acknowledged as a whole (C2, C3, C9, C11).
 //!
-//! A channel is *attached* by a run that joins, and that has passed every check of `deliver`. From then on a row costs a look into a flat
+//! A channel is *attached* by a run that joins, and that has passed every check of `admission`. From then on a row costs a lookup in a flat
 //! table, which counts it and names its worker. A row of any other channel is dropped: its attempt has been refused, and that refusal
 //! reaches the sender before the trunk's acknowledgement does.
 //!
 //! An attached channel counts as outstanding work of its shard. So nothing captures or releases the shard before `detach` has
 //! brought its filter up to date. `specs/Trunk.tla` is the model, and `outbound::trunk` the other end.
 
-mod crowding;
+mod congestion;
 mod detach;
 
 use std::collections::VecDeque;
@@ -20,20 +20,20 @@ use ringfleet_proto::peer::Source;
 use ringfleet_proto::wire::{DeliverHeader, Run, RunHeader};
 use ringfleet_runs::{Groups, Sharding};
 
-use self::crowding::Crowds;
+use self::congestion::CongestionBySource;
 use crate::config::NodeConfig;
 use crate::durability::Durable;
 use crate::effects::Effects;
-use crate::flow::Flow;
+use crate::flow::FlowControl;
 use crate::inbound::{FilterId, Inbound, Notice};
 use crate::ledger::Ledger;
 use crate::limits::TRUNK_LAG_MS;
 use crate::residence::Residence;
 use crate::telemetry::TrafficMeter;
-use crate::worker_queue::{Owner, What};
+use crate::worker_queue::{RunKind, RunOwner};
 
-/// Between two looks at trunks that have unfinished rows.
-const LOOK_NS: u64 = TRUNK_LAG_MS / 2 * NS_PER_MS;
+/// The interval between two checks of the trunks that have unfinished rows.
+const CHECK_INTERVAL_NS: u64 = TRUNK_LAG_MS / 2 * NS_PER_MS;
 
 type Worker = (DeviceIndex, WorkerIndex);
 
@@ -44,74 +44,74 @@ pub(crate) fn last_row(run: &RunHeader) -> u64 {
 
 /// One channel of a trunk.
 #[derive(Clone, Copy, Debug)]
-struct Port {
-    /// Since it was attached.
+struct Channel {
+    /// The rows that have come since the channel was attached.
     rows: u64,
     filter: FilterId,
     resident: u32,
-    /// Its worker's index in [`Trunk::workers`] plus one, or 0 if it is not attached.
+    /// The index of the channel's worker in [`Trunk::workers`] plus one, or 0 if the channel is not attached.
     group: u16,
 }
 
-const DETACHED: Port = Port { rows: 0, filter: FilterId::NONE, resident: 0, group: 0 };
+const DETACHED: Channel = Channel { rows: 0, filter: FilterId::NONE, resident: 0, group: 0 };
 
-/// A run that has come.
+/// A run that has come in a trunk.
 #[derive(Clone, Copy, Debug)]
 struct Block {
-    /// The number of its last row.
+    /// The number of the block's last row.
     end: u64,
-    /// Its rows that workers have yet to finish.
+    /// The block's rows that workers have yet to finish.
     waiting: u32,
-    came_ns: u64,
-    /// When the first of its rows were finished.
+    received_ns: u64,
+    /// When the first of the block's rows were finished.
     finished_ns: Option<u64>,
 }
 
-/// It exists while a channel is attached.
+/// The channels of one sender to one set. A trunk exists while one of them is attached.
 #[derive(Debug)]
 struct Trunk {
     source: u32,
-    of: Source,
+    sender: Source,
     set: SetId,
     sharding: Sharding,
-    /// By shard: the index of its port. Port 0 is never attached.
-    port_of: Vec<u16>,
-    ports: Vec<Port>,
+    /// The index in `channels` of each shard's channel. Index 0 is never attached.
+    channel_of: Vec<u16>,
+    channels: Vec<Channel>,
     attached: usize,
     workers: Vec<Worker>,
-    /// From the oldest unfinished one on, which has the number `first_block`.
+    /// The blocks from the oldest unfinished one on, which has the number `first_block`.
     blocks: VecDeque<Block>,
     first_block: u32,
-    /// Their rows that are not finished.
+    /// The rows of these blocks that are not finished.
     waiting: u64,
     /// The numbers of the last row that has come, and of the last up to which all are finished.
-    came: u64,
+    received: u64,
     handled: u64,
-    /// When the oldest block became that, or the last one ended.
-    moved_ns: u64,
+    /// When the oldest block became the oldest, or the last one ended.
+    progress_ns: u64,
 }
 
 impl Trunk {
     #[inline]
-    fn port_of(&self, shard: u16) -> usize {
-        self.port_of.get(usize::from(shard)).map_or(0, |&port| port.into())
+    fn channel_of(&self, shard: u16) -> usize {
+        self.channel_of.get(usize::from(shard)).map_or(0, |&channel| channel.into())
     }
 
-    /// Counts a row for each of these shards, and replaces them by the groups of their ports. Returns the group if all have the same.
+    /// Counts a row for each of these shards, and replaces them by the groups of their channels. Returns the group if all have the same.
     fn count(&mut self, shards: &mut [u16]) -> Option<u16> {
-        let (first, mut differs) = (self.ports[self.port_of(*shards.first()?)].group, 0);
-        let (port_of, ports) = (&self.port_of[..], &mut self.ports[..]);
+        let (first, mut differs) = (self.channels[self.channel_of(*shards.first()?)].group, 0);
+        let (channel_of, channels) = (&self.channel_of[..], &mut self.channels[..]);
         for shard in shards {
-            let port = &mut ports[port_of.get(usize::from(*shard)).map_or(0, |&port| port.into())];
-            port.rows += 1;
-            *shard = port.group;
-            differs |= port.group ^ first;
+            let channel = &mut channels[channel_of.get(usize::from(*shard)).map_or(0, |&channel| channel.into())];
+            channel.rows += 1;
+            *shard = channel.group;
+            differs |= channel.group ^ first;
         }
         (differs == 0).then_some(first)
     }
 
-    /// Rows of a block are finished, or have left the trunk.
-    fn book_out(&mut self, block: u32, rows: u32) -> &mut Block {
+    /// Counts rows of a block out, because they are finished or have left the trunk.
+    fn complete_rows(&mut self, block: u32, rows: u32) -> &mut Block {
         let block = &mut self.blocks[block.wrapping_sub(self.first_block) as usize];
         block.waiting -= rows;
         self.waiting -= u64::from(rows);
@@ -122,18 +122,18 @@ impl Trunk {
     fn advance(&mut self, now_ns: u64) -> bool {
         let before = self.first_block;
         while let Some(block) = self.blocks.pop_front_if(|block| block.waiting == 0) {
-            (self.handled, self.first_block, self.moved_ns) = (block.end, self.first_block.wrapping_add(1), now_ns);
+            (self.handled, self.first_block, self.progress_ns) = (block.end, self.first_block.wrapping_add(1), now_ns);
         }
         self.first_block != before
     }
 
     fn acknowledge(&self, inbound: &mut Inbound, is_urgent: bool) {
-        let handled = if is_on(Mutant::TrunkAckedEarly) { self.came } else { self.handled };
-        inbound.acknowledge_trunk(self.source, self.set, self.came, handled, is_urgent);
+        let handled = if is_on(Mutant::TrunkAckedEarly) { self.received } else { self.handled };
+        inbound.acknowledge_trunk(self.source, self.set, self.received, handled, is_urgent);
     }
 }
 
-/// What has passed through a node's trunks.
+/// The counters of a node's trunks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TrunkStats {
@@ -149,13 +149,13 @@ pub struct TrunkStats {
 pub(crate) struct Trunks {
     all: Vec<Option<Trunk>>,
     free: Vec<u32>,
-    /// By the slot of the source, and the set.
+    /// The slot of each trunk, by the slot of its source and its set.
     slots: IdMap<(u32, SetId), u32>,
     /// Whether a recovery group may have stopped taking messages.
     is_stale: bool,
-    look_ns: Option<u64>,
-    crowds: Crowds,
-    /// The shards or groups of the run at hand, and its rows by group.
+    check_ns: Option<u64>,
+    congested: CongestionBySource,
+    /// Scratch space: the shards or groups of the current run's rows, and its rows by group.
     shards: Vec<u16>,
     groups: Groups,
     stats: TrunkStats,
@@ -181,38 +181,38 @@ impl Trunks {
         (0..).zip(&self.all).filter_map(|(slot, trunk)| Some((slot, trunk.as_ref()?)))
     }
 
-    /// The trunk and the port of a channel that is attached.
+    /// The slot of an attached channel's trunk, and the channel's index in it.
     #[inline]
     pub fn attached(&self, source: u32, shard: ShardId) -> Option<(u32, usize)> {
         let slot = self.find(source, shard.set)?;
-        let port = self.at(slot).port_of(shard.index.0);
-        (self.at(slot).ports[port].group > 0).then_some((slot, port))
+        let channel = self.at(slot).channel_of(shard.index.0);
+        (self.at(slot).channels[channel].group > 0).then_some((slot, channel))
     }
 
     /// The slot of the trunk that a run belongs to, if that trunk exists and has not had the run.
     #[inline]
     pub fn expecting(&self, source: u32, run: &RunHeader) -> Option<u32> {
-        self.find(source, run.shard.set).filter(|&slot| self.at(slot).came < last_row(run))
+        self.find(source, run.shard.set).filter(|&slot| self.at(slot).received < last_row(run))
     }
 
-    fn open(&mut self, source: u32, of: Source, set: SetId, sharding: Sharding, now_ns: u64) -> u32 {
+    fn open(&mut self, source: u32, sender: Source, set: SetId, sharding: Sharding, now_ns: u64) -> u32 {
         let (workers, blocks) = Default::default();
-        let (port_of, ports) = (vec![0; sharding.shards().into()], vec![DETACHED]);
+        let (channel_of, channels) = (vec![0; sharding.shards().into()], vec![DETACHED]);
         let trunk = Trunk {
             source,
-            of,
+            sender,
             set,
             sharding,
-            port_of,
-            ports,
+            channel_of,
+            channels,
             attached: 0,
             workers,
             blocks,
             first_block: 0,
             waiting: 0,
-            came: 0,
+            received: 0,
             handled: 0,
-            moved_ns: now_ns,
+            progress_ns: now_ns,
         };
         let slot = self.free.pop().unwrap_or_else(|| {
             self.all.push(None);
@@ -220,12 +220,12 @@ impl Trunks {
         });
         self.all[slot as usize] = Some(trunk);
         self.slots.insert((source, set), slot);
-        self.look_at(now_ns + LOOK_NS);
+        self.schedule_check(now_ns + CHECK_INTERVAL_NS);
         slot
     }
 
-    fn look_at(&mut self, due_ns: u64) {
-        self.look_ns = Some(self.look_ns.map_or(due_ns, |look_ns| look_ns.min(due_ns)));
+    fn schedule_check(&mut self, due_ns: u64) {
+        self.check_ns = Some(self.check_ns.map_or(due_ns, |check_ns| check_ns.min(due_ns)));
     }
 
     /// The counts since the last call.
@@ -239,14 +239,14 @@ impl Trunks {
     }
 
     pub fn due_ns(&self) -> Option<u64> {
-        self.look_ns
+        self.check_ns
     }
 
     /// A worker has finished so many rows of a block.
     #[inline]
     pub fn finished(&mut self, slot: u32, block: u32, rows: u32, now: Now, inbound: &mut Inbound) {
         let trunk = self.at_mut(slot);
-        trunk.book_out(block, rows).finished_ns.get_or_insert(now.mono_ns);
+        trunk.complete_rows(block, rows).finished_ns.get_or_insert(now.mono_ns);
         if trunk.advance(now.mono_ns) {
             trunk.acknowledge(inbound, true);
         }
@@ -265,9 +265,9 @@ pub(crate) struct TrunkHandler<'a> {
     pub effects: &'a mut Effects,
 }
 
-/// What accepting rows needs besides: the bound of a worker's queue, and the counters.
+/// The further parts that accepting rows needs: the bound of a worker's queue, and the counters.
 pub(crate) struct RowAccounts<'a> {
-    pub flow: &'a Flow,
+    pub flow: &'a FlowControl,
     pub traffic: &'a mut TrafficMeter,
     pub ledger: &'a mut Ledger,
 }
@@ -293,12 +293,12 @@ impl TrunkHandler<'_> {
             trunk.workers.push(worker);
             trunk.workers.len() - 1
         });
-        let port = &mut trunk.port_of[usize::from(shard.index.0)];
-        if *port == 0 {
-            *port = trunk.ports.len() as u16;
-            trunk.ports.push(DETACHED);
+        let channel = &mut trunk.channel_of[usize::from(shard.index.0)];
+        if *channel == 0 {
+            *channel = trunk.channels.len() as u16;
+            trunk.channels.push(DETACHED);
         }
-        trunk.ports[usize::from(*port)] = Port { rows: 0, filter, resident: slot, group: group as u16 + 1 };
+        trunk.channels[usize::from(*channel)] = Channel { rows: 0, filter, resident: slot, group: group as u16 + 1 };
         trunk.attached += 1;
         self.trunks.stats.channels += 1;
     }
@@ -319,13 +319,13 @@ impl TrunkHandler<'_> {
             (std::mem::take(&mut self.trunks.shards), std::mem::take(&mut self.trunks.groups));
         let trunk = self.trunks.at_mut(slot);
         if trunk.blocks.is_empty() {
-            (trunk.handled, trunk.moved_ns) = (run.header.first_seq - 1, now.mono_ns);
+            (trunk.handled, trunk.progress_ns) = (run.header.first_seq - 1, now.mono_ns);
         }
-        trunk.came = end;
-        trunk.blocks.push_back(Block { end, waiting: 0, came_ns: now.mono_ns, finished_ns: None });
+        trunk.received = end;
+        trunk.blocks.push_back(Block { end, waiting: 0, received_ns: now.mono_ns, finished_ns: None });
         shards.clear();
         rows.shards(trunk.sharding, &mut shards);
-        let (has_asks, mut full) = (trunk.of.is_client() && run.may_ask(), Vec::new());
+        let (has_asks, mut full) = (trunk.sender.is_client() && run.may_ask(), Vec::new());
         if let Some(group) = trunk.count(&mut shards) {
             full.extend(self.queue_rows(slot, group.into(), rows, has_asks, accounts));
         } else {
@@ -335,7 +335,7 @@ impl TrunkHandler<'_> {
             }
         }
         (self.trunks.shards, self.trunks.groups) = (shards, groups);
-        self.trunks.look_at(now.mono_ns + LOOK_NS);
+        self.trunks.schedule_check(now.mono_ns + CHECK_INTERVAL_NS);
         self.inbound.accept_rows(run.header.count);
         let trunk = self.trunks.at_mut(slot);
         let has_moved = trunk.advance(now.mono_ns);
@@ -356,9 +356,9 @@ impl TrunkHandler<'_> {
         accounts: &mut RowAccounts<'_>,
     ) -> Option<Worker> {
         let (trunk, count) = (self.trunks.at_mut(slot), rows.len() as u32);
-        let (now, of) = (self.now, trunk.of);
+        let (now, sender) = (self.now, trunk.sender);
         let ((device, worker), set, is_client) =
-            (trunk.workers[group.checked_sub(1)?], trunk.set, trunk.of.is_client());
+            (trunk.workers[group.checked_sub(1)?], trunk.set, trunk.sender.is_client());
         let block = trunk.first_block.wrapping_add(trunk.blocks.len() as u32 - 1);
         trunk.blocks.back_mut()?.waiting += count;
         trunk.waiting += u64::from(count);
@@ -370,11 +370,11 @@ impl TrunkHandler<'_> {
         accounts.ledger.accept(is_client, count.into());
         let queue = self.residence.queue_mut(device, worker);
         queue.push_run(rows.for_worker(worker));
-        queue.book(What::Rows { trunk: slot, block }, Owner::NONE, count);
+        queue.record_run(RunKind::Rows { trunk: slot, block }, RunOwner::NONE, count);
         queue.timer.arrived(now.mono_ns, queue.accepted_total());
         let most = queue.pending_max(now.mono_ns, self.config.pending_worker_max);
         let is_full = queue.pending() >= accounts.flow.pending_max(set, most);
-        self.note_crowding(of, (device, worker));
+        self.note_congestion(sender, (device, worker));
         is_full.then_some((device, worker))
     }
 }

@@ -20,9 +20,9 @@ use crate::inbound::FilterId;
 use crate::limits::{PENDING_PERIOD_NS, PENDING_STRETCH_MAX};
 use crate::telemetry::QueueTimer;
 
-/// What a run is made of.
+/// The contents of a queued run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum RunKind {
     /// Messages for the worker.
     Messages,
     /// Messages that are dead-lettered by the agent; they have sequences but no positions.
@@ -37,7 +37,7 @@ pub(crate) enum What {
 
 /// The channel that a run belongs to, and the run's place in it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Owner {
+pub(crate) struct RunOwner {
     /// The slot of the shard in the residence.
     pub resident: u32,
     /// The slot of the sender among the sources.
@@ -47,8 +47,8 @@ pub(crate) struct Owner {
     pub first_seq: u64,
 }
 
-impl Owner {
-    /// For the rows of a trunk, which belong to no single channel.
+impl RunOwner {
+    /// The owner of a trunk's rows, which belong to no single channel.
     pub const NONE: Self =
         Self { resident: u32::MAX, source: u32::MAX, client: false, filter: FilterId::NONE, first_seq: 0 };
 }
@@ -56,7 +56,7 @@ impl Owner {
 /// Consecutive sequences of one channel, or a marker.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QueuedRun {
-    pub what: What,
+    pub kind: RunKind,
     /// Slot of the residence.
     pub resident: u32,
     /// Slot of the source.
@@ -71,19 +71,19 @@ pub(crate) struct QueuedRun {
 
 impl QueuedRun {
     pub fn positions(&self) -> u64 {
-        if matches!(self.what, What::Dead(_) | What::Repeats) { 0 } else { u64::from(self.count) }
+        if matches!(self.kind, RunKind::Dead(_) | RunKind::Repeats) { 0 } else { u64::from(self.count) }
     }
 
     fn end(&self) -> u64 {
         self.start + self.positions()
     }
 
-    /// Its first `count` sequences.
+    /// The run's first `count` sequences.
     fn head(&self, count: u64) -> QueuedRun {
         QueuedRun { count: count as u32, ..*self }
     }
 
-    /// What is left behind its first `count` sequences.
+    /// The rest of the run behind its first `count` sequences.
     fn tail(&self, count: u64) -> QueuedRun {
         QueuedRun {
             count: self.count - count as u32,
@@ -94,15 +94,15 @@ impl QueuedRun {
     }
 }
 
-/// What a worker has finished in the current period and in the one before it.
+/// The messages that a worker has finished in the current period and in the one before it.
 #[derive(Debug, Default)]
-struct Pace {
+struct Throughput {
     period: u64,
     current: u64,
     previous: u64,
 }
 
-impl Pace {
+impl Throughput {
     fn add(&mut self, now_ns: u64, count: u64) {
         let period = now_ns / PENDING_PERIOD_NS;
         if period != self.period {
@@ -124,25 +124,25 @@ impl Pace {
 pub(crate) struct WorkerQueue {
     /// How many shards live on the worker.
     pub shards: u32,
-    /// Messages that it is done with and has not refused.
+    /// Messages that the worker has finished and not refused.
     pub messages_done: u64,
     pub timer: QueueTimer,
-    /// Set while a move, a checkpoint or a deletion may be waiting for this worker.
+    /// The start of the timeout, while a move, a checkpoint or a deletion may be waiting for this worker.
     pub watch: Option<Watch>,
     capacity: u64,
-    /// A copy of what the device has been given and is not done with, so that it may skip that.
-    given: Queue,
+    /// A copy of the envelopes that the device has been given and has not finished, so that it may skip them.
+    in_ring: Queue,
     /// The device was told to skip up to this position. It gets nothing more until it is there.
     skip_until: Option<u64>,
     pending: Queue,
     runs: VecDeque<QueuedRun>,
     pushed_total: u64,
     done_total: u64,
-    /// Position up to which somebody waits for the worker to be done.
+    /// The position that a hold waits for the worker to reach.
     awaited: u64,
-    /// Positions of client messages that the worker has rejected as malformed, until they are booked out.
+    /// Positions of client messages that the worker has rejected as malformed, until their runs are completed.
     rejected: BTreeSet<u64>,
-    pace: Pace,
+    throughput: Throughput,
 }
 
 impl WorkerQueue {
@@ -153,7 +153,7 @@ impl WorkerQueue {
             timer: QueueTimer::default(),
             watch: None,
             capacity: u64::from(capacity),
-            given: Queue::default(),
+            in_ring: Queue::default(),
             skip_until: None,
             pending: Queue::default(),
             runs: VecDeque::new(),
@@ -161,7 +161,7 @@ impl WorkerQueue {
             done_total: 0,
             awaited: 0,
             rejected: BTreeSet::new(),
-            pace: Pace::default(),
+            throughput: Throughput::default(),
         }
     }
 
@@ -175,19 +175,19 @@ impl WorkerQueue {
         self.pending.len()
     }
 
-    /// Those that wait here behind the first `skip`.
+    /// The envelopes that wait here behind the first `skip`.
     pub fn pending_from(&self, skip: usize) -> impl Iterator<Item = Part<'_>> {
         self.pending.parts(skip..self.pending.len())
     }
 
-    /// Those that wait here behind the first `skip` are a producer's records.
+    /// Flags the envelopes that wait here behind the first `skip` as a producer's records.
     pub fn flag_records(&mut self, skip: usize) {
         self.pending.flag_records(skip);
     }
 
     /// Copies the runs that wait here out of their frames.
     pub fn release_buffers(&mut self) {
-        self.given.detach();
+        self.in_ring.detach();
         self.pending.detach();
     }
 
@@ -210,14 +210,14 @@ impl WorkerQueue {
         self.pushed_total + self.pending.len() as u64
     }
 
-    /// Somebody waits until the worker is done with everything that was accepted so far.
+    /// Begins a wait until the worker has finished everything that was accepted so far.
     pub fn await_accepted(&mut self) {
         self.awaited = self.accepted_total();
     }
 
-    /// Whether it is not done with that yet.
+    /// Whether the worker has yet to reach the awaited position.
     pub fn is_awaited(&self) -> bool {
-        // Some of what was accepted may have been given back.
+        // Some of the accepted messages may have been given back.
         self.done_total < self.awaited.min(self.accepted_total())
     }
 
@@ -240,14 +240,14 @@ impl WorkerQueue {
         self.pending.extend(envelopes);
     }
 
-    /// Books the envelopes pushed last (`count`; none for a dead run) as a run.
-    pub fn book(&mut self, what: What, owner: Owner, count: u32) {
-        let Owner { resident, source, client, filter, first_seq } = owner;
-        let mut run = QueuedRun { what, resident, source, client, filter, first_seq, count, start: 0 };
+    /// Records the envelopes pushed last (`count`; none for a dead run) as a run.
+    pub fn record_run(&mut self, kind: RunKind, owner: RunOwner, count: u32) {
+        let RunOwner { resident, source, client, filter, first_seq } = owner;
+        let mut run = QueuedRun { kind, resident, source, client, filter, first_seq, count, start: 0 };
         run.start = self.accepted_total() - run.positions();
         if let Some(last) = self.runs.back_mut()
-            && last.what == what
-            && what != What::Marker
+            && last.kind == kind
+            && kind != RunKind::Marker
             && last.filter == filter
             && last.end() == run.start
             && last.first_seq + u64::from(last.count) == first_seq
@@ -259,11 +259,11 @@ impl WorkerQueue {
         self.runs.push_back(run);
     }
 
-    /// Books the marker pushed last.
-    pub fn book_marker(&mut self, resident: u32) {
+    /// Records the marker pushed last.
+    pub fn record_marker(&mut self, resident: u32) {
         let start = self.accepted_total() - 1;
         self.runs.push_back(QueuedRun {
-            what: What::Marker,
+            kind: RunKind::Marker,
             resident,
             source: u32::MAX,
             client: false,
@@ -288,13 +288,13 @@ impl WorkerQueue {
                 count = (0..last).rfind(|&at| self.pending.following_slots(at) == 0).map_or(0, |at| at + 1);
             }
         }
-        self.pending.parts(0..count).for_each(|part| self.given.push_part(part));
+        self.pending.parts(0..count).for_each(|part| self.in_ring.push_part(part));
         self.pending.move_front(count, into);
         self.pushed_total += count as u64;
         count
     }
 
-    /// The worker's counter. Refused if it goes back or runs ahead of what the device was given.
+    /// Takes the worker's count of finished envelopes, which must neither go back nor exceed those that the device was given.
     pub fn set_done(&mut self, now_ns: u64, done_total: u64) {
         assert!(
             done_total >= self.done_total && done_total <= self.pushed_total,
@@ -302,16 +302,16 @@ impl WorkerQueue {
             self.done_total,
             self.pushed_total
         );
-        // What was skipped is pending again.
-        let finished = self.given.len().min((done_total - self.done_total) as usize);
-        self.given.drop_front(finished);
-        self.pace.add(now_ns, finished as u64);
+        // Skipped envelopes are pending again, and are no longer in this copy of the ring.
+        let finished = self.in_ring.len().min((done_total - self.done_total) as usize);
+        self.in_ring.drop_front(finished);
+        self.throughput.add(now_ns, finished as u64);
         self.done_total = done_total;
     }
 
     /// How many messages may be pending: `least`, or more if the worker is fast.
     pub fn pending_max(&self, now_ns: u64, least: usize) -> usize {
-        (self.pace.recent(now_ns) as usize).clamp(least, least.saturating_mul(PENDING_STRETCH_MAX))
+        (self.throughput.recent(now_ns) as usize).clamp(least, least.saturating_mul(PENDING_STRETCH_MAX))
     }
 
     /// The next run, or piece of one, that is done.
@@ -351,18 +351,18 @@ impl WorkerQueue {
         }
         let after = self.runs.partition_point(|run| run.start <= position);
         // Dead runs have no positions: step back over those that begin where the wanted run does.
-        let run = self.runs.range(..after).rev().find(|run| run.what != What::Marker && run.end() > position)?;
+        let run = self.runs.range(..after).rev().find(|run| run.kind != RunKind::Marker && run.end() > position)?;
         (run.start <= position).then(|| (*run, run.first_seq + (position - run.start)))
     }
 
-    /// Takes out everything: no worker will be done with it any more.
+    /// Takes out all runs, because the worker is gone and will not finish them.
     pub fn give_up(&mut self) -> VecDeque<QueuedRun> {
-        (self.given, self.pending) = Default::default();
+        (self.in_ring, self.pending) = Default::default();
         self.timer.truncate(self.done_total);
         std::mem::take(&mut self.runs)
     }
 
-    /// Takes out what has not been given to the device and `wanted` selects; gives out each run with its sequences.
+    /// Takes out the runs that `wanted` selects, as far as the device has not been given them.
     pub fn withdraw(&mut self, wanted: impl Fn(&QueuedRun) -> bool) -> Vec<QueuedRun> {
         let mut out = Vec::new();
         let mut kept_runs = VecDeque::with_capacity(self.runs.len());

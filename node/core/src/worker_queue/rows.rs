@@ -4,20 +4,20 @@ use std::collections::VecDeque;
 
 use ringfleet_runs::{Part, Sharding};
 
-use super::{Owner, QueuedRun, What, WorkerQueue};
+use super::{QueuedRun, RunKind, RunOwner, WorkerQueue};
 
 impl WorkerQueue {
     /// Whether such a run is not finished.
-    pub fn has(&self, what: What) -> bool {
-        self.runs.iter().any(|run| run.what == what)
+    pub fn has(&self, kind: RunKind) -> bool {
+        self.runs.iter().any(|run| run.kind == kind)
     }
 
     /// The shard of each row of a trunk's run.
     fn shards_of(&self, run: &QueuedRun, sharding: Sharding, into: &mut Vec<u16>) {
-        let (first, given) = ((run.start - self.done_total) as usize, self.given.len());
+        let (first, in_ring) = ((run.start - self.done_total) as usize, self.in_ring.len());
         let end = first + run.count as usize;
-        let pending = self.pending.parts(first.saturating_sub(given)..end.saturating_sub(given));
-        for part in self.given.parts(first.min(given)..end.min(given)).chain(pending) {
+        let pending = self.pending.parts(first.saturating_sub(in_ring)..end.saturating_sub(in_ring));
+        for part in self.in_ring.parts(first.min(in_ring)..end.min(in_ring)).chain(pending) {
             let Part::Packed(run, rows) = part else { unreachable!("C3: the rows of a trunk stay packed") };
             run.slice(rows).shards(sharding, into);
         }
@@ -29,11 +29,11 @@ impl WorkerQueue {
         &mut self,
         (trunk, mut rows): (u32, u64),
         sharding: Sharding,
-        mut claim: impl FnMut(u32, u16) -> Option<Owner>,
+        mut claim: impl FnMut(u32, u16) -> Option<RunOwner>,
     ) {
         let (mut runs, mut shards) = (VecDeque::new(), Vec::new());
         while let Some(mut run) = self.runs.pop_back_if(|_| rows > 0) {
-            if let What::Rows { trunk: of, block } = run.what
+            if let RunKind::Rows { trunk: of, block } = run.kind
                 && of == trunk
             {
                 assert!(!self.is_skipping(), "C3: a worker skips only what its channels account for");
@@ -41,15 +41,15 @@ impl WorkerQueue {
                 shards.clear();
                 self.shards_of(&run, sharding, &mut shards);
                 for (row, &shard) in shards.iter().enumerate().rev() {
-                    let Some(Owner { resident, source, client, filter, first_seq }) = claim(block, shard) else {
+                    let Some(RunOwner { resident, source, client, filter, first_seq }) = claim(block, shard) else {
                         continue;
                     };
-                    let (row, what) = (row as u64, What::Messages);
+                    let (row, kind) = (row as u64, RunKind::Messages);
                     if row + 1 < run.positions() {
                         runs.push_front(run.tail(row + 1));
                     }
                     let start = run.start + row;
-                    runs.push_front(QueuedRun { what, resident, source, client, filter, first_seq, count: 1, start });
+                    runs.push_front(QueuedRun { kind, resident, source, client, filter, first_seq, count: 1, start });
                     run = run.head(row);
                 }
             }

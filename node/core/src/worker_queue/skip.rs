@@ -1,4 +1,4 @@
-//! Taking back what a worker has been given and has not read (C3).
+//! Takes back the messages that a worker has been given and has not read (C3).
 //!
 //! ```text
 //!   before:   | done | handled meanwhile | skipped | pending |
@@ -14,7 +14,7 @@ use ringfleet_runs::Queue;
 
 use super::{QueuedRun, WorkerQueue};
 
-/// What a worker had accepted at some time, to find out later whether it is behind.
+/// The end of a worker's queue at some time, to find out later whether the worker is behind.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Watch {
     pub since_ns: u64,
@@ -37,7 +37,7 @@ impl WorkerQueue {
 
     /// The unfinished envelopes before a position. Not for a worker that is skipping.
     pub fn envelopes_before(&self, position: u64) -> impl Iterator<Item = Envelope> {
-        self.given.iter().chain(self.pending.iter()).take(position.saturating_sub(self.done_total) as usize)
+        self.in_ring.iter().chain(self.pending.iter()).take(position.saturating_sub(self.done_total) as usize)
     }
 
     pub fn is_skipping(&self) -> bool {
@@ -50,13 +50,13 @@ impl WorkerQueue {
         (self.done_total < self.pushed_total).then_some(self.pushed_total)
     }
 
-    /// The worker has skipped from this position on. Only its first verdict is news.
+    /// The worker has skipped from this position on. Only its first report of that counts.
     pub fn skipped(&mut self, from: u64) {
-        let kept = from.checked_sub(self.done_total).filter(|&kept| kept < self.given.len() as u64);
+        let kept = from.checked_sub(self.done_total).filter(|&kept| kept < self.in_ring.len() as u64);
         let (Some(until), Some(kept)) = (self.skip_until, kept) else { return };
         let mut again = Queue::default();
-        self.given.parts(kept as usize..self.given.len()).for_each(|part| again.push_part(part));
-        self.given.truncate(kept as usize);
+        self.in_ring.parts(kept as usize..self.in_ring.len()).for_each(|part| again.push_part(part));
+        self.in_ring.truncate(kept as usize);
         again.append(&mut self.pending);
         self.pending = again;
         let (gap, mut runs) = (until - from, VecDeque::with_capacity(self.runs.len() + 1));

@@ -99,7 +99,7 @@ impl Net {
 }
 
 #[test]
-fn a_shard_moves_past_a_backlog_in_the_ingress_and_takes_its_own_along_without_its_client() {
+fn a_shard_migrates_past_an_ingress_backlog_and_carries_its_unread_messages() {
     for (set, node) in [(FAST, 1), (SLOW, 1), (SLOW, 0)] {
         let mut net = Net::with_slow_shard(1, 0);
         net.backlog_of_a_client(0);
@@ -114,7 +114,7 @@ fn a_shard_moves_past_a_backlog_in_the_ingress_and_takes_its_own_along_without_i
 }
 
 #[test]
-fn a_device_that_gives_nothing_back_stalls_the_move() {
+fn a_migration_stalls_if_the_device_does_not_return_its_backlog() {
     let mut net = Net::with_slow_shard(1, 0);
     net.all_devices().for_each(|device| device.keeps_backlog = true);
     net.backlog_of_a_client(0);
@@ -147,7 +147,7 @@ fn a_shard_moves_past_a_backlog_in_the_rings_whoever_sent_it() {
 }
 
 #[test]
-fn a_shard_recalls_what_a_slow_shard_on_another_node_has_accepted_and_may_join_it() {
+fn a_migrating_shard_recalls_its_messages_from_a_slow_receiver_on_another_node() {
     for node in [1, 2] {
         let mut net = Net::with_slow_shard(3, 1);
         net.backlog_of_an_actor(FAST);
@@ -157,7 +157,7 @@ fn a_shard_recalls_what_a_slow_shard_on_another_node_has_accepted_and_may_join_i
 }
 
 #[test]
-fn a_checkpoint_is_taken_past_a_backlog_which_a_rollback_handles_once() {
+fn a_checkpoint_completes_despite_a_backlog_and_a_rollback_handles_that_backlog_once() {
     for no_room_percent in [0, 100] {
         let mut net = Net::with_slow_shard(4, 0).with_group(&[FAST.0, SLOW.0], Durability::Journal);
         net.deny_shadows(no_room_percent);

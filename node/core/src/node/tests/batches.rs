@@ -8,7 +8,7 @@ use ringfleet_proto::now::NS_PER_MS;
 
 use super::net::{Faults, Net, STEP_NS};
 use super::scenarios::{load, seeds};
-use crate::limits::{COMMIT_DELAY_MS, MIGRATION_STALL_MS, REST_MS_MAX};
+use crate::limits::{COMMIT_DELAY_MS, COOLDOWN_MS_MAX, MIGRATION_STALL_MS};
 
 const MOVES: usize = 2 * MIGRATION_BATCH_MAX;
 
@@ -19,7 +19,7 @@ impl Net {
         load(&mut net, 200, 30);
         (0..net.view.shards.len()).for_each(|at| net.migrate(at, 0));
         net.assert_lossless(seed);
-        (0..REST_MS_MAX * NS_PER_MS / STEP_NS).for_each(|_| net.step());
+        (0..COOLDOWN_MS_MAX * NS_PER_MS / STEP_NS).for_each(|_| net.step());
         (net.migrations.reports, net.migrations.committed) = (Vec::new(), 0);
         net
     }
@@ -101,7 +101,7 @@ fn handled_during_moves(is_stopping: bool) -> u64 {
 }
 
 #[test]
-fn a_busy_node_rests_between_migrations_unless_it_is_stopping() {
+fn a_busy_node_cools_down_between_migrations_unless_it_is_stopping() {
     let [paced, hurried] = [false, true].map(handled_during_moves);
     assert!(paced > hurried * 5 / 4, "{paced} and {hurried}");
 }

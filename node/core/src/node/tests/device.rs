@@ -15,7 +15,7 @@ use super::rng::Rng;
 use super::topics::{TOPIC, stretched, whole};
 use crate::action::RestoreTimers;
 
-/// What was handled where, and whether it was in order.
+/// Records which messages were handled where, and checks their order.
 #[derive(Debug, Default)]
 pub struct Checker {
     /// (sender, target) -> last sequence handled.
@@ -80,7 +80,7 @@ struct Worker {
     ingress: VecDeque<Envelope>,
     taken: u64,
     done: u64,
-    /// From workers of this device, itself included.
+    /// Messages from the workers of this device, including this worker.
     ring: VecDeque<Envelope>,
     /// Messages taken from it so far.
     ring_taken: u64,
@@ -88,12 +88,12 @@ struct Worker {
     gates: HashSet<u32>,
     /// Controls not carried out yet.
     controls: VecDeque<Control>,
-    /// It is in a slow handler until then.
+    /// The time until which the worker is in a slow handler.
     busy_until_ns: u64,
     skip_until: u64,
 }
 
-/// What a damaged device does to its 100th ingress envelope.
+/// The fault that a damaged device applies to its 100th ingress envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
     /// Forgets it, and says that it is done with it.
@@ -128,7 +128,7 @@ pub struct Device {
     closed: HashSet<u32>,
     /// Shards that were restored with timers.
     given_timers: HashSet<u32>,
-    /// What was taken off the delays of each shard's timers before they last started.
+    /// The time that was taken off the delays of each shard's timers before they last started.
     pub aged_ms: HashMap<u32, u64>,
     pub snapshots: u64,
     /// The ticket of a halt, and whether that is answered.
@@ -136,7 +136,7 @@ pub struct Device {
     /// The controls that the pump holds back meanwhile.
     deferred: Vec<Control>,
     included: Vec<SetId>,
-    /// By ticket: the images, and the messages.
+    /// The images and the messages of each shadow, by ticket.
     pub shadows: BTreeMap<u64, (BTreeMap<ShardId, ShardImage>, Vec<Envelope>)>,
     is_copy_wanted: bool,
     pub no_room_for_shadow_percent: u64,
@@ -148,7 +148,7 @@ pub struct Device {
     pub pieces_given: HashMap<u32, u64>,
     pub pieces_taken: HashMap<u32, u64>,
     pub no_room_percent: u64,
-    /// Its workers do nothing before this time.
+    /// The device's workers do nothing before this time.
     pub hangs_until_ns: u64,
     /// Whether each actor always sends to the same one of a few, so that consecutive messages of a pair are close in time.
     pub fixed_receivers: bool,
@@ -412,7 +412,7 @@ impl Device {
         }
     }
 
-    /// As GPUs do, it does not wait for the commit, and ends the holds of all shards.
+    /// Ends the holds of all shards without waiting for the commit, as GPUs do.
     fn end_holds(&mut self) {
         let held = self.routes.values_mut().filter(|target| **target == RouteTarget::Hold);
         held.for_each(|target| *target = RouteTarget::Egress);

@@ -41,7 +41,7 @@ pub struct Groups {
     /// Streams that the committed checkpoint does not cover.
     uncovered: Vec<StreamRef>,
     streams: BTreeMap<(u64, u64), Stream>,
-    /// With their node and when the store gets to them.
+    /// The pending jobs, each with the time at which the store gets to it, and its node.
     jobs: Vec<(u64, usize, Job)>,
     is_store_down: bool,
     recovered_shards: usize,
@@ -335,7 +335,7 @@ impl Net {
 }
 
 #[test]
-fn cuts_between_migrations_lose_nothing_and_keep_the_sum() {
+fn checkpoints_between_migrations_lose_no_message_and_keep_the_ledger_balanced() {
     for seed in seeds(3) {
         let faults = Faults { cut_once_in: 300, refuse_percent: 1, ..Faults::NONE };
         let mut net = Net::durable(seed, Durability::Journal, faults);
@@ -485,7 +485,7 @@ fn a_device_that_is_lost_before_its_shadow_is_read_fails_the_checkpoint() {
 }
 
 #[test]
-fn clients_of_a_journal_ride_through_the_death_of_nodes() {
+fn clients_of_a_journaled_set_continue_through_node_crashes() {
     let mut replayed = 0;
     for seed in seeds(6) {
         let mut net = Net::durable(seed, Durability::Journal, Faults { refuse_percent: 1, ..Faults::NONE });

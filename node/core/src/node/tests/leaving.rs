@@ -146,7 +146,7 @@ impl Rig {
 }
 
 #[test]
-fn a_release_is_reported_when_everything_that_was_sent_has_been_handled() {
+fn a_release_is_reported_once_all_messages_of_the_shard_are_handled() {
     let mut rig = Rig::new();
     rig.release(at_ms(2));
     rig.wait(2 + HANDOVER_MS);
@@ -161,7 +161,7 @@ fn a_release_is_reported_when_everything_that_was_sent_has_been_handled() {
 }
 
 #[test]
-fn a_flush_that_began_before_the_release_proves_nothing() {
+fn a_release_report_waits_for_a_flush_that_began_after_the_release() {
     let mut rig = Rig::new();
     rig.change(at_ms(2), |view| view.shards[0].state = ShardState::Releasing);
     rig.flush(at_ms(2));
@@ -180,7 +180,7 @@ fn a_flush_that_began_before_the_release_proves_nothing() {
 }
 
 #[test]
-fn what_a_broken_channel_keeps_still_holds_the_report_back() {
+fn unsent_messages_of_a_broken_channel_still_delay_the_release_report() {
     let mut rig = Rig::new();
     rig.release(at_ms(2));
     rig.flush(at_ms(2));
@@ -212,7 +212,7 @@ fn what_a_broken_channel_keeps_still_holds_the_report_back() {
 }
 
 #[test]
-fn shards_that_move_at_once_and_send_to_each_other_do_not_wait_for_ever() {
+fn shards_that_move_at_once_and_send_to_each_other_do_not_deadlock() {
     let mut rig = Rig::new();
     rig.proto.link_down(at_ms(2), PEER);
     rig.tell(at_ms(2), 0);
@@ -229,7 +229,7 @@ fn shards_that_move_at_once_and_send_to_each_other_do_not_wait_for_ever() {
 }
 
 #[test]
-fn a_receiver_that_is_not_heard_of_holds_a_release_back_for_a_bounded_time() {
+fn a_silent_receiver_delays_a_release_report_only_until_a_timeout() {
     let mut rig = Rig::new();
     rig.release(at_ms(3));
     rig.flush(at_ms(3));
@@ -243,7 +243,7 @@ fn a_receiver_that_is_not_heard_of_holds_a_release_back_for_a_bounded_time() {
 }
 
 #[test]
-fn what_a_shard_sent_to_itself_does_not_hold_it_back() {
+fn messages_of_a_shard_to_itself_do_not_delay_its_release_report() {
     let mut rig = Rig::new();
     rig.acknowledge(at_ms(1), 1, 2);
     let (of, now) = (actor(shard(0)), at_ms(2));
@@ -261,7 +261,7 @@ fn what_a_shard_sent_to_itself_does_not_hold_it_back() {
 }
 
 #[test]
-fn a_shard_that_is_asked_back_before_it_was_heard_of_is_reported() {
+fn a_shard_that_is_released_before_the_node_saw_its_assignment_is_reported() {
     let mut rig = Rig::new();
     rig.release(at_ms(2));
     rig.change(at_ms(3), |_| ());
@@ -278,7 +278,7 @@ fn a_shard_that_is_asked_back_before_it_was_heard_of_is_reported() {
 }
 
 #[test]
-fn shards_of_a_deleted_set_have_no_successors_to_wait_for() {
+fn shards_of_a_deleted_set_are_reported_without_a_handover_wait() {
     let mut rig = Rig::new();
     rig.change(at_ms(2), |view| view.sets[0].state = SetState::Deleting);
     rig.release(at_ms(3));

@@ -55,7 +55,7 @@ fn message(from: ShardId, to: ShardId) -> Envelope {
 struct Rig {
     proto: NodeProto,
     view: NodeView,
-    /// What each device was told.
+    /// The commands that each device has got.
     controls: [Vec<Control>; 2],
     reports: Vec<(DeviceIndex, u32, bool)>,
     released: Vec<ShardId>,
@@ -67,7 +67,7 @@ impl Rig {
         Self::in_groups_of(1)
     }
 
-    /// With 2, what coordinators know as two devices are the members of one.
+    /// A rig whose devices have so many members each. With 2, the two devices that coordinators see are the members of one.
     fn in_groups_of(members: u16) -> Self {
         Self::with_view(members, |_| ())
     }
@@ -173,7 +173,7 @@ impl Rig {
 }
 
 #[test]
-fn what_was_accepted_for_a_lost_device_is_never_acknowledged() {
+fn messages_accepted_for_a_lost_device_are_never_acknowledged() {
     let mut rig = Rig::new();
     rig.tell(1, shard(0), 1, 1, 5);
     rig.tell(1, shard(1), 1, 1, 5);
@@ -210,7 +210,7 @@ fn what_was_accepted_for_a_lost_device_is_never_acknowledged() {
 }
 
 #[test]
-fn a_loss_is_reported_when_everything_that_was_sent_has_been_handled_and_every_clock_is_past_it() {
+fn a_device_loss_is_reported_after_its_messages_are_handled_and_the_commit_wait_has_passed() {
     let mut rig = Rig::new();
     rig.proto.handle_egress(at_ms(1), LOST, &[message(shard(0), shard(2))]);
     rig.proto.handle_egress(at_ms(1), OTHER, &[message(shard(1), shard(2))]);
@@ -232,7 +232,7 @@ fn a_loss_is_reported_when_everything_that_was_sent_has_been_handled_and_every_c
 }
 
 #[test]
-fn a_receiver_that_does_not_answer_holds_a_loss_back_until_it_takes_nothing_of_it_any_more() {
+fn a_silent_receiver_delays_a_loss_report_until_the_lease_of_the_frames_in_flight_has_ended() {
     let mut rig = Rig::new();
     rig.proto.handle_egress(at_ms(1), LOST, &[message(shard(0), shard(2)), message(shard(0), shard(0))]);
     rig.proto.handle_egress(at_ms(1), OTHER, &[message(shard(1), shard(2))]);
@@ -250,7 +250,7 @@ fn a_receiver_that_does_not_answer_holds_a_loss_back_until_it_takes_nothing_of_i
 }
 
 #[test]
-fn a_channel_that_broke_for_one_device_holds_back_the_losses_and_releases_of_the_others() {
+fn a_channel_broken_for_one_lost_device_delays_the_loss_and_release_reports_of_the_others() {
     let mut rig = Rig::new();
     rig.proto.handle_egress(at_ms(1), LOST, &[message(shard(0), shard(2))]);
     rig.proto.handle_egress(at_ms(1), OTHER, &[message(shard(1), shard(2))]);
@@ -266,7 +266,7 @@ fn a_channel_that_broke_for_one_device_holds_back_the_losses_and_releases_of_the
 }
 
 #[test]
-fn a_group_is_rolled_back_if_its_messages_go_with_the_channel_of_a_volatile_sender() {
+fn a_group_rolls_back_if_its_messages_are_lost_in_a_channel_shared_with_a_volatile_sender() {
     let durable = |index| ShardId::new(SetId(2), ShardIndex(index));
     for group_has_sent in [false, true] {
         let mut rig = Rig::with_view(1, |view| {
@@ -296,7 +296,7 @@ fn a_group_is_rolled_back_if_its_messages_go_with_the_channel_of_a_volatile_send
 }
 
 #[test]
-fn a_shard_that_was_leaving_waits_anew_when_its_device_is_lost() {
+fn the_handover_timeout_of_a_leaving_shard_restarts_when_its_device_is_lost() {
     let mut rig = Rig::new();
     rig.proto.handle_egress(at_ms(1), LOST, &[message(shard(0), shard(2))]);
     rig.change(2, |view| view.shards[0].state = ShardState::Releasing);
@@ -311,7 +311,7 @@ fn a_shard_that_was_leaving_waits_anew_when_its_device_is_lost() {
 }
 
 #[test]
-fn a_device_that_is_back_knows_nothing_and_takes_shards_when_the_view_has_it() {
+fn a_restarted_device_starts_empty_and_takes_shards_once_the_view_has_its_generation() {
     let mut rig = Rig::new();
     rig.lose(2);
     rig.controls = [vec![], vec![]];
@@ -349,7 +349,7 @@ fn a_device_that_is_back_knows_nothing_and_takes_shards_when_the_view_has_it() {
 }
 
 #[test]
-fn a_lost_member_is_reported_after_its_peers_have_closed_their_rings_and_they_keep_what_they_have() {
+fn a_lost_member_is_reported_after_its_peers_close_their_rings_and_the_peers_keep_their_shards() {
     let (mut rig, group) = (Rig::in_groups_of(2), DeviceIndex(0));
     rig.tell(1, shard(0), 1, 1, 5);
     rig.tell(1, shard(1), 1, 1, 5);
@@ -379,7 +379,7 @@ fn a_lost_member_is_reported_after_its_peers_have_closed_their_rings_and_they_ke
 
 /// Regression: it filled the agent, which then took nothing from any GPU and refused all clients.
 #[test]
-fn what_peers_go_on_sending_to_a_lost_member_holds_up_nothing_else() {
+fn messages_to_a_lost_member_do_not_block_other_egress() {
     let (mut rig, group) = (Rig::in_groups_of(2), DeviceIndex(0));
     rig.proto.member_lost(at_ms(1), group, 1);
     let flood = vec![message(shard(0), shard(1)); rig.proto.config.outbound.channel_max];

@@ -11,7 +11,7 @@ use ringfleet_proto::wire::transfer::PIECES_SINCE;
 
 use super::net::{End, Faults, Net, STEP_NS, Shape};
 use super::scenarios::{load, seeds};
-use crate::limits::{HOLD_PAUSE_MS_MAX, MIGRATION_STALL_MS};
+use crate::limits::{HOLD_BACKOFF_MS_MAX, MIGRATION_STALL_MS};
 
 /// The coordinator's memory of migrations.
 #[derive(Debug, Default)]
@@ -167,7 +167,7 @@ fn all_shards_migrate_at_once_while_they_send_to_each_other() {
         }
         assert_eq!(net.migrations.committed, 48, "seed {seed}");
         // Opening a direct route backs off after it timed out under load.
-        let deadline_ns = net.now_ns + HOLD_PAUSE_MS_MAX * NS_PER_MS;
+        let deadline_ns = net.now_ns + HOLD_BACKOFF_MS_MAX * NS_PER_MS;
         while net.nodes[1].proto.shards_detoured() > 0 && net.now_ns < deadline_ns {
             net.step();
         }
@@ -187,7 +187,7 @@ fn aborts_broken_links_and_full_devices_lose_nothing() {
 }
 
 #[test]
-fn lost_devices_and_releases_during_migrations_keep_order_and_the_sum() {
+fn order_and_conservation_hold_when_devices_are_lost_and_shards_released_during_migrations() {
     for seed in seeds(4) {
         let faults = Faults { cut_once_in: 200, lose_once_in: 2_000, ..Faults::NONE };
         let mut net = Net::with_migrations(seed, faults);

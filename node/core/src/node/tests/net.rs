@@ -92,7 +92,7 @@ pub struct Client {
     pub is_away: bool,
 }
 
-/// What goes wrong, and how often: once in so many steps; 0 is never.
+/// The frequency of each fault: once in so many steps, or never for 0.
 #[derive(Clone, Copy, Debug)]
 pub struct Faults {
     pub cut_once_in: u64,
@@ -140,7 +140,7 @@ pub struct Net {
     lapse_until: Vec<u64>,
     devices: u16,
     pub devices_lost: u64,
-    /// What lost devices had counted: sent, and handled or dead; and what was lost with them.
+    /// The counts of lost devices: messages sent, messages handled or dead, and messages lost with them.
     buried: [u64; 3],
 }
 
@@ -508,7 +508,7 @@ impl Net {
         if all_told {
             assert_eq!(came - went, gone.in_rings(), "C7: what was lost with a device lay between its workers");
         }
-        // What was handled without a word of it is lost, too, where it came from.
+        // A message that was handled without an acknowledgement also counts as lost at its sender.
         let unseen = went.saturating_sub(came);
         self.buried[0] += gone.sent + unseen;
         self.buried[1] += gone.handled + gone.dead;
@@ -798,7 +798,7 @@ impl Net {
             let lost = node.proto.ledger.lost;
             device.hand_over(&mut node.proto, now, index, &egress);
             assert_eq!(node.proto.ledger.lost, lost, "C3: a worker sends to egress what it can send directly");
-            // What was published before a flush, or before something was done, comes first.
+            // Egress comes before the flush or the count of finished messages that followed it.
             if device.egress_len() == 0 {
                 device.pieces.drain(..).for_each(|(shard, piece)| node.proto.handle_captured_piece(shard, piece));
                 device.images.drain(..).for_each(|(shard, image)| node.proto.handle_captured(index, shard, image));

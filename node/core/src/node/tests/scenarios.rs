@@ -43,7 +43,7 @@ fn without_faults_everything_is_handled_once_in_order() {
 }
 
 #[test]
-fn links_that_break_lose_reorder_and_duplicate_nothing() {
+fn no_message_is_lost_reordered_or_duplicated_when_links_break() {
     let mut duplicates = 0;
     for seed in seeds(10) {
         let mut net = Net::new(seed, Shape::SMALL, Faults { cut_once_in: 60, ..Faults::NONE });
@@ -58,7 +58,7 @@ fn links_that_break_lose_reorder_and_duplicate_nothing() {
 }
 
 #[test]
-fn refusing_devices_lose_reorder_and_duplicate_nothing() {
+fn no_message_is_lost_reordered_or_duplicated_when_devices_refuse() {
     for seed in seeds(10) {
         let mut net = Net::new(seed, Shape::SMALL, Faults { cut_once_in: 200, refuse_percent: 2, ..Faults::NONE });
         load(&mut net, 3_000, 50);
@@ -160,7 +160,7 @@ fn a_shard_that_moves_in_among_its_senders_is_reached_directly_within_millisecon
 }
 
 #[test]
-fn everything_at_once_keeps_order_and_the_sum() {
+fn order_and_conservation_hold_under_all_faults_at_once() {
     for seed in seeds(6) {
         let faults = Faults {
             cut_once_in: 200,
@@ -218,7 +218,7 @@ fn a_node_with_several_devices_is_its_own_peer() {
 }
 
 #[test]
-fn a_lost_node_is_survived_in_order_and_its_losses_reported() {
+fn order_holds_and_losses_are_reported_when_a_node_is_lost() {
     for seed in seeds(10) {
         let mut net = Net::new(seed, Shape::SMALL, Faults { cut_once_in: 400, ..Faults::NONE });
         load(&mut net, 1_000, 40);
@@ -259,7 +259,7 @@ fn a_fenced_node_accepts_and_sends_nothing() {
 }
 
 #[test]
-fn a_link_that_is_down_for_a_second_fills_bounds_and_stops_clients_not_devices() {
+fn a_link_outage_fills_the_channels_and_stops_clients_but_not_devices() {
     let mut shape = Shape::SMALL;
     shape.outbound.channel_max = 600;
     shape.outbound.peer_max = 2_000;
@@ -280,7 +280,7 @@ fn a_link_that_is_down_for_a_second_fills_bounds_and_stops_clients_not_devices()
 }
 
 #[test]
-fn an_idle_session_expires_and_its_resumption_is_channel_lost() {
+fn an_idle_session_expires_and_gets_channel_lost_when_it_resumes() {
     let mut net = Net::new(5, Shape { session_idle_ms: 500, ..Shape::SMALL }, Faults::NONE);
     load(&mut net, 1_000, 50);
     net.settle();

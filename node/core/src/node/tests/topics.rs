@@ -220,7 +220,7 @@ fn a_subscription_that_begins_during_migrations_has_no_holes() {
 }
 
 #[test]
-fn a_lost_node_is_a_gap_and_a_new_node_is_read_from_its_first_message() {
+fn a_subscriber_gets_a_gap_for_a_lost_node_and_reads_a_new_node_from_its_first_message() {
     for seed in seeds(2) {
         let mut net = Net::subscribed(seed, Faults::NONE, false);
         let before = net.view.clone();
@@ -241,7 +241,7 @@ fn a_lost_node_is_a_gap_and_a_new_node_is_read_from_its_first_message() {
 }
 
 #[test]
-fn a_lost_device_is_a_gap() {
+fn a_subscriber_gets_a_gap_for_a_lost_device() {
     let mut net = Net::subscribed(1, Faults::NONE, false);
     load(&mut net, 300, 30);
     net.lose_device(0, 0);
@@ -283,7 +283,7 @@ fn a_slow_subscriber_gets_the_gap_or_the_backpressure_that_it_chose() {
 }
 
 #[test]
-fn a_subscriber_is_named_once_it_has_held_clients_back_for_two_seconds_without_reading() {
+fn a_subscriber_is_reported_as_stalled_after_two_seconds_of_backpressure_without_reading() {
     for skip in [false, true] {
         let mut net = stalled(skip, 12_000);
         let (now, proto) = (net.now(), &mut net.nodes[0].proto);
@@ -298,7 +298,7 @@ fn a_subscriber_is_named_once_it_has_held_clients_back_for_two_seconds_without_r
 }
 
 #[test]
-fn a_subscriber_that_has_gone_holds_nobody_back_for_long() {
+fn the_backpressure_of_a_disconnected_subscriber_ends_after_a_grace_period() {
     let mut net = stalled(false, 12_000);
     let link = net.nodes[0].proto.links.to_client(SessionId(1)).expect("connected");
     let now = net.now();

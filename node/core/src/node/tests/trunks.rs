@@ -18,7 +18,7 @@ fn with_trunks(seed: u64, shape: Shape) -> Net {
     net
 }
 
-/// Of all nodes, since the last call.
+/// The sum of all nodes' trunk counters since the last call.
 fn stats(net: &mut Net) -> TrunkStats {
     net.nodes.iter_mut().map(|node| node.proto.take_run_stats().trunks).fold(TrunkStats::default(), |sum, it| {
         let (messages, detached) = (sum.messages + it.messages, sum.detached + it.detached);
@@ -51,7 +51,7 @@ fn in_steady_state_messages_travel_in_trunks_and_an_idle_trunk_ends() {
 }
 
 #[test]
-fn a_device_that_hangs_does_not_keep_the_acknowledgements_of_another_back() {
+fn a_hung_device_does_not_delay_the_acknowledgements_of_another() {
     for seed in seeds(3) {
         let mut net = with_trunks(seed, Shape { nodes: 1, clients: 1, devices: 2, ..ROOMY });
         net.settle();
@@ -87,7 +87,7 @@ fn devices_that_are_about_equally_late_stay_in_the_trunk() {
 }
 
 #[test]
-fn a_shard_that_moves_takes_only_its_own_channels_out() {
+fn a_migration_detaches_only_the_channels_of_its_shard() {
     for seed in seeds(3) {
         let mut net = with_trunks(seed, ROOMY);
         let (before, shard) = (stats(&mut net), net.view.shards[0]);

@@ -25,7 +25,7 @@ use super::net::{Faults, Net, SHARDS, Shape, shard_of};
 use crate::action::Action;
 use crate::config::{DeviceConfig, NodeConfig};
 use crate::error::ProtocolError;
-use crate::limits::{HOLD_PAUSE_MS_FIRST, HOLD_STILL_MS, VIEW_WAIT_MS_MAX};
+use crate::limits::{HOLD_BACKOFF_MS_FIRST, HOLD_STALL_MS, VIEW_WAIT_MS_MAX};
 use crate::node::NodeProto;
 
 const WALL_MS: u64 = 1_700_000_000_000;
@@ -169,7 +169,7 @@ fn frame(header: &DeliverHeader, envelopes: &[Envelope]) -> Vec<u8> {
 }
 
 #[test]
-fn a_client_speaks_in_the_name_of_its_session_whatever_it_writes() {
+fn the_sender_of_a_client_message_is_overwritten_with_its_session() {
     let mut rig = Rig::new();
     let mut forged = message();
     forged.from_key = 77 << 32 | 4;
@@ -185,7 +185,7 @@ fn a_client_speaks_in_the_name_of_its_session_whatever_it_writes() {
 }
 
 #[test]
-fn what_no_actor_may_get_is_dead_lettered_in_its_turn() {
+fn invalid_messages_are_dead_lettered_and_acknowledged_in_order() {
     let mut rig = Rig::new();
     let with = |change: &dyn Fn(&mut Envelope)| {
         let mut envelope = message();
@@ -222,7 +222,7 @@ fn what_no_actor_may_get_is_dead_lettered_in_its_turn() {
 }
 
 #[test]
-fn what_an_incarnation_held_is_accounted_for_when_it_ends() {
+fn the_ledger_accounts_for_all_held_messages_when_an_incarnation_ends() {
     let mut rig = Rig::new();
     let mut for_nobody = message();
     for_nobody.to_set = 2;
@@ -253,7 +253,7 @@ fn what_an_incarnation_held_is_accounted_for_when_it_ends() {
 }
 
 #[test]
-fn a_node_may_not_speak_for_a_client() {
+fn a_node_may_not_send_a_message_with_a_client_as_sender() {
     let mut rig = Rig::new();
     let mut forged = message();
     forged.from_set = SetId::CLIENT.0;
@@ -317,7 +317,7 @@ fn a_frame_of_a_fenced_incarnation_that_was_held_is_refused() {
 }
 
 #[test]
-fn a_frame_waits_for_its_view_but_not_for_ever() {
+fn a_frame_waits_for_its_view_until_a_timeout() {
     let mut rig = Rig::new();
     let ahead = DeliverHeader { placement_index: 20, ..NODE };
     rig.proto.handle_frame(at_ms(1), PEER, Lane::Data, &frame(&ahead, &[message()])).expect("held");
@@ -335,7 +335,7 @@ fn a_frame_waits_for_its_view_but_not_for_ever() {
 }
 
 #[test]
-fn devices_are_told_of_a_set_again_when_what_becomes_of_failed_actors_changes() {
+fn devices_are_told_of_a_set_again_when_its_failure_policy_changes() {
     let mut rig = Rig::new();
     let told = |rig: &mut Rig, index: u64, restart: RestartMode| -> Vec<(SetId, RestartMode)> {
         let mut view = NodeView { index, ..view() };
@@ -385,7 +385,7 @@ fn a_device_is_told_of_the_oldest_sets_and_of_the_next_one_when_one_of_them_is_g
     view.index += 1;
     view.sets[1].failures.restarts = 1;
     assert_eq!(told(&view), [], "it does not know the second");
-    // With the first one gone the coordinator may place the second here, in the same view.
+    // With the first set gone, the coordinator may place the second here, in the same view.
     view.index += 1;
     view.sets.remove(0);
     view.shards.retain(|shard| shard.set == 2);
@@ -397,7 +397,7 @@ fn a_device_is_told_of_the_oldest_sets_and_of_the_next_one_when_one_of_them_is_g
 }
 
 #[test]
-fn another_epoch_is_answered_with_where_the_shard_is() {
+fn a_run_with_another_epoch_is_answered_with_the_current_placement() {
     let mut rig = Rig::new();
     let stale = frame_at(&NODE, 0, 1, &[message()]);
     rig.proto.handle_frame(at_ms(1), PEER, Lane::Data, &stale).expect("answered");
@@ -410,7 +410,7 @@ fn another_epoch_is_answered_with_where_the_shard_is() {
 
 /// Deleting a set whose code was being compiled was once logged as a failure for each of its shards.
 #[test]
-fn an_assignment_that_fails_because_it_is_to_be_released_is_no_failure() {
+fn a_failed_assignment_is_not_reported_if_the_shard_is_being_released() {
     let mut rig = Rig::empty();
     rig.proto.handle_lease(at_ms(0), 10_000 * NS_PER_MS, WALL_MS + 10_000);
     rig.proto.handle_view(at_ms(0), &view());
@@ -534,7 +534,7 @@ impl Moving {
         self.told_already(ms)
     }
 
-    /// The same without a word that time has passed.
+    /// The commands for the device at this time, without a call of `handle_timeout`.
     fn told_already(&mut self, ms: u64) -> Vec<RouteTarget> {
         let of_it = |control| match control {
             Control::Route { shard: of, target } if of == shard() => Some(target),
@@ -543,7 +543,7 @@ impl Moving {
         self.controls(ms).into_iter().filter_map(of_it).collect()
     }
 
-    /// What the device is told. It has assigned shards at once.
+    /// The commands for the device, which confirms each assignment at once.
     fn controls(&mut self, ms: u64) -> Vec<Control> {
         let mut controls = Vec::new();
         while let Some(action) = self.rig.proto.poll_action(at_ms(ms)) {
@@ -567,15 +567,15 @@ impl Moving {
 }
 
 #[test]
-fn a_hold_in_which_nothing_moves_ends_and_the_next_one_begins_after_a_pause() {
+fn a_stalled_hold_ends_and_the_next_one_begins_after_a_backoff() {
     let mut moving = Moving::new();
     let worker = WorkerIndex(shard().index.0 % 2);
     let (hold, direct) = ([RouteTarget::Hold], [RouteTarget::Worker(worker)]);
     assert_eq!(moving.told(1), hold);
-    assert_eq!(moving.told(HOLD_STILL_MS), []);
-    assert!(moving.rig.proto.poll_timeout().is_some_and(|at_ns| at_ns <= (1 + HOLD_STILL_MS) * NS_PER_MS));
-    assert_eq!(moving.told(1 + HOLD_STILL_MS), [RouteTarget::Egress], "C9");
-    let again_ms = 1 + HOLD_STILL_MS + HOLD_PAUSE_MS_FIRST;
+    assert_eq!(moving.told(HOLD_STALL_MS), []);
+    assert!(moving.rig.proto.poll_timeout().is_some_and(|at_ns| at_ns <= (1 + HOLD_STALL_MS) * NS_PER_MS));
+    assert_eq!(moving.told(1 + HOLD_STALL_MS), [RouteTarget::Egress], "C9");
+    let again_ms = 1 + HOLD_STALL_MS + HOLD_BACKOFF_MS_FIRST;
     assert_eq!(moving.flushed(again_ms - 1), []);
     assert!(moving.rig.proto.poll_timeout().is_some_and(|at_ns| at_ns <= again_ms * NS_PER_MS));
     assert_eq!(moving.told(again_ms), hold);
@@ -590,7 +590,7 @@ fn a_hold_in_which_nothing_moves_ends_and_the_next_one_begins_after_a_pause() {
 
 /// GPUs send whatever they hold to egress, where nothing is taken for a shard that is reached directly.
 #[test]
-fn a_hold_that_is_too_late_ends_behind_the_commit_of_the_routes_that_it_has_opened() {
+fn a_hold_that_times_out_ends_after_the_commit_of_the_routes_that_it_has_opened() {
     let direct = Control::Route { shard: shard(), target: RouteTarget::Worker(WorkerIndex(shard().index.0 % 2)) };
     let to_other = Envelope {
         to_key: (0..).find(|key| shard_of(ActorId::new(SetId(1), *key)) != shard()).expect("more shards"),
@@ -610,21 +610,21 @@ fn a_hold_that_is_too_late_ends_behind_the_commit_of_the_routes_that_it_has_open
     assert_eq!(moving.controls(late_ms), [end, Control::RouteCommit { version: version + 2 }], "C9");
 }
 
-/// It may be the hold that keeps the flush from finishing.
+/// The hold itself may be what keeps the flush from finishing.
 #[test]
-fn what_is_handled_of_a_channel_before_the_flush_does_not_make_a_hold_longer() {
+fn progress_of_a_channel_before_the_flush_does_not_extend_a_hold() {
     let mut moving = Moving::new();
     assert_eq!(moving.told(1), [RouteTarget::Hold]);
     moving.rig.proto.handle_egress(at_ms(1), DEVICE, &[message(); 3]);
     assert_eq!(moving.told(2), []);
     assert_eq!(moving.rig.ingress().len(), 3);
-    moving.rig.proto.handle_ingress_done(at_ms(HOLD_STILL_MS), DEVICE, WorkerIndex(shard().index.0 % 2), 1);
-    assert_eq!(moving.told(HOLD_STILL_MS), []);
-    assert_eq!(moving.told(1 + HOLD_STILL_MS), [RouteTarget::Egress], "C9");
+    moving.rig.proto.handle_ingress_done(at_ms(HOLD_STALL_MS), DEVICE, WorkerIndex(shard().index.0 % 2), 1);
+    assert_eq!(moving.told(HOLD_STALL_MS), []);
+    assert_eq!(moving.told(1 + HOLD_STALL_MS), [RouteTarget::Egress], "C9");
 }
 
 #[test]
-fn a_hold_lasts_while_its_worker_handles_what_it_had_been_given_and_no_longer() {
+fn a_hold_lasts_only_while_its_worker_drains_the_earlier_messages() {
     let mut moving = Moving::new();
     let worker = WorkerIndex(shard().index.0 % 2);
     assert_eq!(moving.told(1), [RouteTarget::Hold]);
@@ -634,11 +634,11 @@ fn a_hold_lasts_while_its_worker_handles_what_it_had_been_given_and_no_longer() 
     assert_eq!(moving.rig.ingress().len(), 3);
     assert_eq!(moving.flushed(2), []);
     for done in 1..3 {
-        let ms = 1 + done * (HOLD_STILL_MS - 1);
+        let ms = 1 + done * (HOLD_STALL_MS - 1);
         moving.rig.proto.handle_ingress_done(at_ms(ms), DEVICE, worker, done);
         assert_eq!(moving.told(ms + 1), []);
     }
-    let done_ms = 2 * HOLD_STILL_MS + 10;
+    let done_ms = 2 * HOLD_STALL_MS + 10;
     moving.rig.proto.handle_ingress_done(at_ms(done_ms), DEVICE, worker, 3);
     assert_eq!(moving.told_already(done_ms), [RouteTarget::Worker(worker)]);
 }
@@ -656,7 +656,7 @@ fn a_hold_ends_before_a_commit_that_would_have_to_wait_for_its_flush() {
 }
 
 #[test]
-fn a_set_that_is_gone_is_channel_lost() {
+fn a_run_for_a_deleted_set_is_answered_with_channel_lost() {
     let mut rig = Rig::new();
     let mut header = CLIENT;
     header.placement_index = 10;
@@ -685,7 +685,7 @@ fn after_the_lease_nothing_is_accepted_or_sent_and_everything_is_kept() {
 
 /// A set may wait for capacity for hours while actors send to it.
 #[test]
-fn a_shard_that_nobody_runs_does_not_hold_clients_up_for_ever() {
+fn a_shard_without_an_owner_blocks_clients_only_until_a_timeout() {
     let mut rig = Rig::new();
     let mut pending = NodeView { index: 11, ..view() };
     for of in pending.shards.iter_mut().filter(|of| of.set == 2) {
@@ -717,7 +717,7 @@ fn a_shard_that_nobody_runs_does_not_hold_clients_up_for_ever() {
 }
 
 #[test]
-fn a_worker_at_its_bound_is_busy_and_only_all_of_them_stop_the_reading() {
+fn a_full_worker_answers_busy_and_reading_stops_only_when_all_workers_are_loaded() {
     let mut rig = Rig::new();
     let batch = [message(); 10];
     rig.proto.handle_frame(at_ms(1), LINK, Lane::Data, &frame(&CLIENT, &batch)).expect("taken");
@@ -738,7 +738,7 @@ fn a_worker_at_its_bound_is_busy_and_only_all_of_them_stop_the_reading() {
 
 /// The client has nothing more to send, so nothing else would bring the acknowledgement up again.
 #[test]
-fn what_was_handled_before_a_link_broke_is_acknowledged_by_a_busy_worker_too() {
+fn messages_handled_before_a_link_broke_are_acknowledged_even_if_the_worker_is_busy() {
     let mut rig = Rig::new();
     let worker = WorkerIndex(shard().index.0 % 2);
     rig.proto.handle_frame(at_ms(1), LINK, Lane::Data, &frame(&CLIENT, &[message()])).expect("taken");
@@ -832,7 +832,7 @@ fn a_leaving_shard_is_drained_flushed_released_and_reported_in_this_order() {
 }
 
 #[test]
-fn a_view_without_us_ends_the_incarnation() {
+fn a_view_without_this_node_ends_the_incarnation() {
     let mut rig = Rig::new();
     let mut without = view();
     without.index = 20;
@@ -843,7 +843,7 @@ fn a_view_without_us_ends_the_incarnation() {
 }
 
 #[test]
-fn the_lower_node_dials_and_dials_again_after_a_pause() {
+fn the_node_with_the_lower_id_dials_and_redials_after_a_backoff() {
     let mut rig = Rig::empty();
     rig.proto.handle_lease(at_ms(0), 10_000 * NS_PER_MS, WALL_MS + 10_000);
     rig.proto.handle_view(at_ms(0), &view());

@@ -4,7 +4,7 @@ use ringfleet_proto::wire::pressure::{PRESSURE_SINCE, Pressure};
 
 use super::*;
 
-/// In messages.
+/// The memory budget, in messages.
 const BUDGET: u64 = 8000;
 const WORKER: WorkerIndex = WorkerIndex(0);
 
@@ -58,7 +58,7 @@ impl Rig {
 }
 
 #[test]
-fn a_backlog_stops_the_clients_of_its_set_then_all_clients_and_never_other_nodes() {
+fn backpressure_stops_the_clients_of_one_set_then_all_clients_but_never_nodes() {
     for (set, messages, accepted) in [(1, 1000, true), (1, 1001, false), (2, 4000, true), (2, 4001, false)] {
         let mut rig = Rig::budgeted();
         rig.backlog(1, set, messages);

@@ -86,7 +86,7 @@ impl Rig {
 }
 
 #[test]
-fn a_text_comes_back_and_its_twin_is_refused() {
+fn a_named_text_can_be_looked_up_and_a_colliding_text_is_refused() {
     let mut rig = Rig::new();
     assert_eq!(rig.name(&["a", TWINS[0], "a", TWINS[1]]), [(3, Refusal::Collision)]);
     assert!(rig.has(1, TWINS[1], Lookup::Text(TWINS[0])) && rig.has(1, "b", Lookup::Unnamed));
@@ -103,7 +103,7 @@ fn at_the_budget_only_known_texts_and_renewals_pass() {
 }
 
 #[test]
-fn texts_wait_for_their_view_and_go_with_the_state_of_their_shard() {
+fn a_naming_waits_for_its_view_and_texts_are_dropped_with_the_state_of_their_shard() {
     let (mut rig, mut next) = (Rig::new(), view());
     let change = |next: &mut NodeView, change: fn(&mut ShardView)| {
         next.index += 1;

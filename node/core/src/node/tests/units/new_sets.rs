@@ -1,7 +1,7 @@
 //! No handler runs before its worker has routes to the sets that the sender knew.
 
 use super::*;
-use crate::limits::{NEW_SET_FLUSH_MS, NEW_SET_PATIENCE_MS};
+use crate::limits::{NEW_SET_FLUSH_MS, NEW_SET_TIMEOUT_MS};
 
 /// The view with copies of set 1 under these ids.
 fn view_with(sets: &[u16]) -> NodeView {
@@ -22,7 +22,7 @@ fn tell_and_create(rig: &mut Rig, ms: u64, sets: &[u16]) {
     rig.proto.handle_view(at_ms(ms), &view);
 }
 
-/// What the device is told, which answers nothing.
+/// The commands for the device, which answers none of them.
 fn controls(rig: &mut Rig, ms: u64) -> Vec<Control> {
     let actions = std::iter::from_fn(|| rig.proto.poll_action(at_ms(ms)));
     actions.filter_map(|it| if let Action::Device { control, .. } = it { Some(control) } else { None }).collect()
@@ -55,8 +55,8 @@ fn assign(rig: &mut Rig, ms: u64, set: u16) {
 fn press(rig: &mut Rig, ms: u64) -> Vec<Control> {
     controls(rig, ms);
     assert_eq!(rig.ingress(), []);
-    rig.proto.handle_timeout(at_ms(ms + NEW_SET_PATIENCE_MS));
-    controls(rig, ms + NEW_SET_PATIENCE_MS)
+    rig.proto.handle_timeout(at_ms(ms + NEW_SET_TIMEOUT_MS));
+    controls(rig, ms + NEW_SET_TIMEOUT_MS)
 }
 
 fn handle_message(rig: &mut Rig, ms: u64) {
@@ -82,11 +82,11 @@ fn a_message_waits_for_the_routes_of_a_set_that_its_sender_knew() {
 }
 
 #[test]
-fn it_does_not_wait_for_a_compiler_and_direct_routes_open_afterwards() {
+fn ingress_does_not_wait_for_a_slow_assignment_and_direct_routes_open_afterwards() {
     let mut rig = Rig::new();
     tell_and_create(&mut rig, 1, &[3]);
     assert_eq!((commit(&controls(&mut rig, 1)), rig.ingress()), (None, vec![]));
-    let ms = 1 + NEW_SET_PATIENCE_MS;
+    let ms = 1 + NEW_SET_TIMEOUT_MS;
     rig.proto.handle_timeout(at_ms(ms - 1));
     assert_eq!((commit(&controls(&mut rig, ms - 1)), rig.proto.poll_timeout()), (None, Some(ms * NS_PER_MS)));
     rig.proto.handle_timeout(at_ms(ms));
@@ -101,7 +101,7 @@ fn it_does_not_wait_for_a_compiler_and_direct_routes_open_afterwards() {
 }
 
 #[test]
-fn a_flush_that_does_not_come_holds_nothing_for_long_and_the_next_set_waits_again() {
+fn the_wait_for_a_flush_times_out_and_starts_again_for_the_next_set() {
     let mut rig = Rig::new();
     tell_and_create(&mut rig, 1, &[3]);
     assert_eq!(rig.ingress(), []);
@@ -143,7 +143,7 @@ fn a_shard_that_is_assigned_before_the_flush_opens_with_it() {
 }
 
 #[test]
-fn routes_that_releases_have_told_already_are_committed_all_the_same() {
+fn the_routes_of_a_new_set_are_committed_even_if_releases_have_sent_them_all() {
     let mut rig = Rig::new();
     let mut next = view_with(&[3]);
     let other = next.shards.iter().position(|of| of.set == 2).expect("a shard");

@@ -16,7 +16,7 @@ fn packed(header: &DeliverHeader, envelopes: &[Envelope]) -> Vec<u8> {
     frame
 }
 
-/// What the device gets of a frame, and how many of its messages came by reference.
+/// The envelopes that the device gets from a frame, and how many of them came by reference.
 fn through(link: LinkId, frame: &[u8]) -> (Vec<Envelope>, usize) {
     let (mut rig, mut queue) = (Rig::new(), Queue::default());
     rig.proto.handle_frame(at_ms(1), link, Lane::Data, frame).expect("well formed");
@@ -37,7 +37,7 @@ fn tells(session: u32) -> Vec<Envelope> {
 }
 
 #[test]
-fn a_run_is_passed_on_unread_and_in_the_name_of_its_links_session() {
+fn a_packed_run_is_passed_on_by_reference_with_the_session_of_its_link_as_sender() {
     assert_eq!(through(LINK, &packed(&CLIENT, &tells(77))), (tells(SESSION.0), 6));
     // Offsets that would reach another session or another sender's set make the agent sign each message.
     for change in [|it: &mut Envelope| it.from_key = 78 << 32, |it: &mut Envelope| it.from_set = 1] {
@@ -48,7 +48,7 @@ fn a_run_is_passed_on_unread_and_in_the_name_of_its_links_session() {
 }
 
 #[test]
-fn no_offset_carries_an_asks_number_into_the_session() {
+fn an_offset_in_a_packed_run_cannot_overflow_from_the_ask_number_into_the_session() {
     let mut asks = tells(SESSION.0);
     asks.iter_mut().zip(0..).for_each(|(ask, number)| ask.from_key += number);
     let mut frame = packed(&CLIENT, &asks);
@@ -131,7 +131,7 @@ fn joining(epoch: u64, rows: &[Envelope]) -> Vec<u8> {
 }
 
 #[test]
-fn rows_of_a_trunk_are_signed_and_reach_only_attached_shards() {
+fn rows_of_a_trunk_get_the_session_of_their_link_and_reach_only_attached_shards() {
     let other = (0..).find(|&key| shard_of(ActorId::new(SetId(1), key)) != shard()).expect("there are several");
     let changes: [&dyn Fn(&mut Envelope); 3] = [&|_| {}, &|it| it.from_key = 78 << 32, &|it| it.from_set = 1];
     for change in changes {

@@ -9,14 +9,14 @@ use crate::limits::LINK_FRAMES_PER_TURN;
 
 /// The order in which links are read.
 #[derive(Debug, Default)]
-pub struct Turns {
+pub struct RoundRobin {
     /// The link that was read last.
     last: LinkId,
     /// Links that may have more frames, in this turn.
     waiting: Vec<LinkId>,
 }
 
-impl Turns {
+impl RoundRobin {
     /// Begins a turn: these links have frames, in ascending order.
     pub fn begin(&mut self, with_frames: impl Iterator<Item = LinkId>) {
         self.waiting.clear();
@@ -25,8 +25,8 @@ impl Turns {
         self.waiting.rotate_left(next);
     }
 
-    /// Has `read` take one frame of each link, then another one of each, and so on. It says whether it took one; if not, the link is left for the
-    /// next turn. Says whether any was taken.
+    /// Calls `read` for each link in rotation. `read` returns whether it took a frame; if not, the link is left for the next turn.
+    /// Returns whether any frame was taken.
     pub fn read(&mut self, mut read: impl FnMut(LinkId) -> bool) -> bool {
         let mut progress = false;
         for _ in 0..LINK_FRAMES_PER_TURN {
@@ -47,14 +47,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_share_what_room_there_is() {
+    fn links_get_equal_shares_of_the_room_for_frames() {
         const TURNS: usize = 100;
         for room in 1..30 {
-            let (mut turns, mut taken) = (Turns::default(), [0; 3]);
+            let (mut round_robin, mut taken) = (RoundRobin::default(), [0; 3]);
             for _ in 0..TURNS {
                 let mut left = room;
-                turns.begin((0..3).map(LinkId));
-                turns.read(|link| {
+                round_robin.begin((0..3).map(LinkId));
+                round_robin.read(|link| {
                     let has_room = left > 0;
                     left -= usize::from(has_room);
                     taken[link.0 as usize] += usize::from(has_room);
