@@ -4,7 +4,7 @@
 //! ```text
 //!   nodes, clients, ctl --link--> Service --propose/confirm--> Group --> openraft --> log on disk
 //!                                    |                            |
-//!                                 Leases <----- Steward ----------'---> ClusterState (coordinator-core)
+//!                                 Leases <----- LeaderLoop -------'---> ClusterState (coordinator-core)
 //! ```
 //!
 //! | module | what it holds | contract |
@@ -13,7 +13,7 @@
 //! | [`run`](mod@run) | a coordinator as a whole | |
 //! | [`service`] | requests, authorisation, deadlines | C1, C4, C11 |
 //! | [`standing`] | founding the group, joining it, having been removed | C1 |
-//! | [`steward`] | what only the leader does: leases, losses | C2, C10 |
+//! | [`leader`] | what only the leader does: leases, losses | C2, C10 |
 //! | [`raft`] | the seam to openraft | C1 |
 //! | [`store`] | the log on disk | C1 |
 //! | [`transport`], [`link`] | calls between coordinators | |
@@ -23,6 +23,7 @@
 
 pub mod config;
 pub mod http;
+pub mod leader;
 pub mod link;
 pub mod metrics;
 mod own_clock;
@@ -30,7 +31,6 @@ pub mod raft;
 pub mod run;
 pub mod service;
 pub mod standing;
-pub mod steward;
 mod stopping;
 pub mod store;
 pub mod transport;

@@ -8,9 +8,9 @@ mod topics;
 
 use migrations::MigrationMetrics;
 
+use crate::leader::Leases;
 use crate::raft::Group;
 use crate::standing::UNHEARD_MAX;
-use crate::steward::Leases;
 use prometheus::{
     Encoder, Gauge, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector,
 };

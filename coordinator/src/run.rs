@@ -5,12 +5,12 @@
 
 use crate::config::CoordinatorConfig;
 use crate::http;
+use crate::leader::{LeaderLoop, Leases};
 use crate::link::LinkTransport;
 use crate::metrics::Metrics;
 use crate::raft::{Group, GroupError};
 use crate::service::{Caller, Refusals, Service, Views};
 use crate::standing::Standing;
-use crate::steward::{Leases, Steward};
 use crate::store::{Owner, Store, StoreError};
 use ringfleet_control::Role;
 use ringfleet_control::tenants::{Claims, Scope};
@@ -170,8 +170,9 @@ impl Coordinator {
             let standing = Standing { env: env.clone(), group: group.clone(), fatal: fatal.clone() };
             tasks.push(env.spawn("standing", standing.run()).abort_on_drop());
             let first = (cluster, lease_ms);
-            let steward = Steward { env: env.clone(), group: group.clone(), leases, first, fatal, node_processes };
-            tasks.push(env.spawn("steward", steward.run()).abort_on_drop());
+            let leader_loop =
+                LeaderLoop { env: env.clone(), group: group.clone(), leases, first, fatal, node_processes };
+            tasks.push(env.spawn("steward", leader_loop.run()).abort_on_drop());
             tasks.push(env.spawn("succession", group.clone().succeed_silent_leader(timing)).abort_on_drop());
             tasks.push(env.spawn("balancer", service.clone().balance()).abort_on_drop());
             tasks.push(env.spawn("checkpoints", service.clone().schedule_checkpoints()).abort_on_drop());

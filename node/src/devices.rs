@@ -10,7 +10,7 @@
 //! * A GPU that has a kernel fault, hangs or fails its start check restarts in safe mode first, also at the node's first start
 //!   ([`Supervision`]).
 //! * A device in a process of its own may be lost: its node goes on without it, and it is started again as the next generation of the same
-//!   incarnation ([`crate::keeper`]).
+//!   incarnation ([`crate::restarter`]).
 //! * GPUs that send to each other are a group. Each is a device here and to the coordinators, and is lost and comes back by itself; one pump
 //!   drives them all.
 //! * Over NVSHMEM a group is one device with a process each. The one that was lost is counted, and marked; the others form the

@@ -2,7 +2,7 @@
 //!
 //! A node tells the coordinators what its devices are when it joins, and its protocol has a place for each. One that is suspect then is not
 //! started, so it cannot be asked: what it was when it ran last stands in the node's state folder, beside its mark. Should it be another one
-//! when it comes back, the keeper notices, as with every lost device.
+//! when it comes back, the restarter notices, as with every lost device.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

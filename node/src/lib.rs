@@ -17,7 +17,7 @@
 //! | [`membership`] | join, lease, view, requests to the coordinator | C2 |
 //! | [`coordinators`] | calls to whichever coordinator leads | C1 |
 //! | [`links`] | connections, handshakes, lanes | C11 |
-//! | [`devices`], [`keeper`], `known` | start, loss, suspicion and return of devices | C2, C9 |
+//! | [`devices`], [`restarter`], `known` | start, loss, suspicion and return of devices | C2, C9 |
 //! | [`pump`] | between the loop and a device | C3, C9 |
 //! | [`shared`], [`faults`], [`metrics`], [`http`] | what others see of it | C7 |
 //!
@@ -38,7 +38,6 @@ pub mod gpu_identity;
 #[doc(hidden)]
 pub mod hot_keys;
 pub mod http;
-pub mod keeper;
 mod known;
 pub mod links;
 pub mod membership;
@@ -51,6 +50,7 @@ pub mod packages;
 mod pages;
 pub mod pump;
 pub mod report;
+pub mod restarter;
 mod run;
 pub mod shared;
 mod spans;

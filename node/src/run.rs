@@ -23,10 +23,10 @@ use crate::{
     devices::{Devices, Handle, StartedDevice},
     error::NodeError,
     http::HealthPort,
-    keeper::{self, Losses},
     links::{Links, LinksConfig},
     membership::{Membership, measure},
     pump::Pump,
+    restarter::{self, Losses},
     shared::Shared,
 };
 
@@ -529,7 +529,7 @@ impl Node {
         };
         let (dialler, link_events) =
             Links::with_striping(&self.env, self.endpoint.clone(), links_config, self.striping);
-        let (returns, losses) = keeper::channel(started.len(), &notify);
+        let (returns, losses) = restarter::channel(started.len(), &notify);
         let (slots, protos) = self.start_pumps(started, &notify).map_err(NodeError::Thread)?;
         let mut proto = NodeProto::new(
             Now::new(self.env.monotonic_ns(), self.env.wall_ms()),

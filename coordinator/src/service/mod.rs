@@ -29,9 +29,9 @@ pub use upkeep::Duties;
 pub use views::Views;
 use views::{Form, News};
 
+use crate::leader::Leases;
 use crate::metrics::Metrics;
 use crate::raft::{self, Group, ProposeError, ReadError};
-use crate::steward::Leases;
 use bytes::Bytes;
 use ringfleet_control::codec::is_previous;
 use ringfleet_control::credentials::{Credential, Holder, SecurityVerb};
@@ -48,7 +48,7 @@ use std::time::Duration;
 
 /// The deadline of a request that names none.
 const DEADLINE_MS_DEFAULT: u32 = 5_000;
-/// How long after its last confirmation a leader appends records without one. The steward confirms more often than that, and a leader
+/// How long after its last confirmation a leader appends records without one. The leader loop confirms more often than that, and a leader
 /// that is cut off stops appending then (C9).
 const IN_TOUCH_MAX: Duration = Duration::from_millis(250);
 

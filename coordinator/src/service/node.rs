@@ -1,8 +1,8 @@
 //! Requests of nodes.
 
 use super::{Caller, Form, Said, Service};
+use crate::leader::Grant;
 use crate::own_clock::OwnClock;
-use crate::steward::Grant;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Incarnation, SessionId};
 use ringfleet_control::limits::CLOCK_OFFSET_MS_MAX;

@@ -741,10 +741,10 @@ fn a_lost_device_moves_its_shards_and_keeps_its_node() {
 }
 
 #[test]
-fn a_coordinator_whose_steward_or_core_ended_stops() {
+fn a_coordinator_whose_leader_loop_or_core_ended_stops() {
     with_cluster(3, |env, mut cluster| async move {
         let leader = cluster.leader().await;
-        cluster.nodes.get_mut(&leader).unwrap().end_steward().await;
+        cluster.nodes.get_mut(&leader).unwrap().end_leader_loop().await;
         assert_eq!(cluster.nodes[&leader].stopped(&env).await, "its leader task ended");
         let other = cluster.nodes.keys().find(|name| **name != leader).unwrap().clone();
         cluster.nodes[&other].group().break_core().await;
@@ -758,7 +758,7 @@ fn a_leader_that_is_still_taking_over_admits_nobody() {
     with_cluster(1, |_, mut cluster| async move {
         let leader = cluster.leader().await;
         let node = cluster.nodes.get_mut(&leader).unwrap();
-        node.end_steward().await;
+        node.end_leader_loop().await;
         node.service.leases.forget();
         let coordinator = node.group().id();
         let sample = ClockSample { coordinator, number: 0, offset_ms: 60_000, error_ms: 1, base_ms: Some(0) };

@@ -1,4 +1,4 @@
-//! Coordinators of one process over a network in memory, with everything but links: disk, group, steward, services.
+//! Coordinators of one process over a network in memory, with everything but links: disk, group, leader loop, services.
 
 use crate::slow_disk::{SlowDisk, SyncTime};
 use ringfleet_control::{
@@ -6,12 +6,12 @@ use ringfleet_control::{
     Load, NodeAnswer, NodeReply, NodeRequest, Role, TypeReport, decode, encode,
 };
 use ringfleet_coordinator::config::{Peer, Timing};
+use ringfleet_coordinator::leader::{LeaderLoop, Leases};
 use ringfleet_coordinator::metrics::Metrics;
 use ringfleet_coordinator::raft::{Group, ping};
 use ringfleet_coordinator::run::new_id;
 use ringfleet_coordinator::service::{Caller, Service, Views};
 use ringfleet_coordinator::standing::Standing;
-use ringfleet_coordinator::steward::{Leases, Steward};
 use ringfleet_coordinator::store::{Owner, Store};
 use ringfleet_coordinator::transport::{Transport, TransportError};
 use ringfleet_env::{BoxFuture, Clock, Disk, Env, TaskHandle};
@@ -119,11 +119,11 @@ impl Node {
         told.expect("it still runs").clone().unwrap_or_default()
     }
 
-    /// Ends the steward, and nothing else.
-    pub async fn end_steward(&mut self) {
-        let steward = self.tasks.remove(0);
-        steward.abort();
-        let _ = steward.await;
+    /// Ends the leader loop, and nothing else.
+    pub async fn end_leader_loop(&mut self) {
+        let leader_loop = self.tasks.remove(0);
+        leader_loop.abort();
+        let _ = leader_loop.await;
     }
 
     pub fn group(&self) -> &Arc<Group> {
@@ -221,9 +221,9 @@ impl Cluster {
         let (fatal, told) = tokio::sync::watch::channel(None);
         let first = (self.name.to_owned(), LEASE_MS);
         let standing = Standing { env: env.clone(), group: group.clone(), fatal: fatal.clone() };
-        let steward = Steward { env: env.clone(), group, leases, first, fatal, node_processes: None };
+        let leader_loop = LeaderLoop { env: env.clone(), group, leases, first, fatal, node_processes: None };
         let tasks = vec![
-            env.spawn("steward", steward.run()).abort_on_drop(),
+            env.spawn("steward", leader_loop.run()).abort_on_drop(),
             env.spawn("standing", standing.run()).abort_on_drop(),
         ];
         self.nodes.insert(name.into(), Node { service, tasks, fatal: told });

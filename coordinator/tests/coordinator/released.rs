@@ -47,7 +47,7 @@ fn state(cluster: &Cluster, name: &str) -> ClusterState {
 /// Starts `c1` without the leader's tasks, so that only the replay of its log changes the state.
 async fn replay_log(cluster: &mut Cluster) -> Arc<Group> {
     cluster.boot_new("c1").await;
-    cluster.nodes.get_mut("c1").unwrap().end_steward().await;
+    cluster.nodes.get_mut("c1").unwrap().end_leader_loop().await;
     let group = cluster.nodes["c1"].group().clone();
     cluster.wait_until("it leads", || group.leadership().leads).await;
     group.confirm(cluster.env.now() + PATIENCE).await.unwrap();

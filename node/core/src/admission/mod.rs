@@ -12,7 +12,7 @@
 //!   shard not resident at that epoch     Moved with the epoch and node of the view
 //!   being assigned or opened             Busy
 //!   producer: not its name's holder      ChannelLost(SenderFenced)
-//!   producer: a stamp too far ahead      Busy, and a NACK                   (its position must not pass the record)
+//!   producer: timestamp too far ahead    Busy, and a NACK                   (its position must not pass the record)
 //!   client: backpressure on the set      Busy                               (flow)
 //!   client: gate of the shard closed     Busy                               (a device refused before)
 //!   worker's queue at its bound          Busy

@@ -181,7 +181,7 @@ impl Leases {
 }
 
 /// The loop.
-pub struct Steward {
+pub struct LeaderLoop {
     /// Clock and timers.
     pub env: Env,
     /// The group.
@@ -196,7 +196,7 @@ pub struct Steward {
     pub node_processes: Option<Arc<dyn crate::NodeProcesses>>,
 }
 
-impl Steward {
+impl LeaderLoop {
     /// Runs until the group stops or the process must.
     pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {

@@ -1,12 +1,12 @@
 //! Devices that are lost while their node goes on, and start again (C2, C9, C10).
 //!
 //! ```text
-//!   agent ──lost, with its rest──> keeper: ends what is left of it, counts the fault, pauses, starts it again
-//!   agent <──────back────────────/   suspect: looks for the mark until it is cleared
+//!   agent ──lost, with its rest──> restarter: ends what is left of it, counts the fault, pauses, starts it again
+//!   agent <──────back────────────/      suspect: looks for the mark until it is cleared
 //! ```
-//! A device that was suspect when its node joined has joined as lost: the keeper looks for its mark from the beginning.
+//! A device that was suspect when its node joined has joined as lost: the restarter looks for its mark from the beginning.
 //!
-//! The agent loses nothing else meanwhile: the keeper runs beside it, one task for each device that is being ended or started, and what it
+//! The agent loses nothing else meanwhile: the restarter runs beside it, one task for each device that is being ended or started, and what it
 //! hands over is a device that nobody has used.
 //!
 //! A device that comes back takes the place of the lost one, so it must be what the coordinators were told when the node joined: as many
@@ -26,10 +26,10 @@ use crate::{
     shared::Shared,
 };
 
-/// When nothing is due, the keeper looks again after so long.
+/// When nothing is due, the restarter looks again after so long.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
-/// What the keeper tells the agent.
+/// What the restarter tells the agent.
 pub enum Back {
     /// This device is here again, and knows nothing.
     Here(DeviceIndex, Handle),
@@ -51,19 +51,19 @@ pub struct Returns {
 impl Returns {
     /// Hands over what is left of a lost device.
     pub fn lose(&self, index: DeviceIndex, remains: impl Send + 'static) {
-        // The keeper goes only when this incarnation is over.
+        // The restarter goes only when this incarnation is over.
         let _ = self.lost.try_send((index, Box::new(remains)));
     }
 }
 
-/// The keeper's end.
+/// The restarter's end.
 pub struct Losses {
     lost: mpsc::Receiver<(DeviceIndex, Remains)>,
     back: mpsc::Sender<Back>,
     agent: Arc<Notify>,
 }
 
-/// Between the agent and the keeper of so many devices; `agent` is notified of each return.
+/// Between the agent and the restarter of so many devices; `agent` is notified of each return.
 #[must_use]
 pub fn channel(devices: usize, agent: &Arc<Notify>) -> (Returns, Losses) {
     // At most one message of each device is under way, either way.
