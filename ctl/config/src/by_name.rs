@@ -7,7 +7,7 @@ use ringfleet_abi::SetId;
 use ringfleet_abi::operation::Failure;
 use ringfleet_actor::Fault;
 use ringfleet_client::{AskError, CallError, Client, KeyType, Session, StreamError, TellError, rights};
-use ringfleet_proto::control::{MessageReport, RefusalCode, SetView, TypeReport};
+use ringfleet_control::{MessageReport, RefusalCode, SetView, TypeReport};
 use ringfleet_records::{KeyForm, Keys, Layout};
 use serde_json::{Value, json};
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ringfleet_client::{CallError, Client, ClientConfig, Session};
+use ringfleet_control::{AdminAnswer, RefusalCode};
 use ringfleet_env::Env;
 use ringfleet_link::Identity;
-use ringfleet_proto::control::{AdminAnswer, RefusalCode};
 
 use crate::config::{self, ConfigFile, Context};
 use crate::error::{CtlError, CtlResult, chain};

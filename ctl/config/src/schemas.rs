@@ -10,8 +10,8 @@ use std::time::Duration;
 use ringfleet_abi::SetId;
 use ringfleet_client::topics::{Origin, Record, TopicInfo};
 use ringfleet_client::{CallError, Client, KeyType};
+use ringfleet_control::{AdminAnswer, AdminVerb, RecordLayout, SetView, TypeReport, TypedField};
 use ringfleet_env::Instant;
-use ringfleet_proto::control::{AdminAnswer, AdminVerb, RecordLayout, SetView, TypeReport, TypedField};
 use ringfleet_records::Layout;
 use serde_json::Value;
 
@@ -175,7 +175,7 @@ impl Schemas {
 
 #[cfg(test)]
 mod tests {
-    use ringfleet_proto::control::{FieldReport, MessageReport, Scalar, TopicReport};
+    use ringfleet_control::{FieldReport, MessageReport, Scalar, TopicReport};
 
     use super::*;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use axum::http::request::Parts;
-use ringfleet_proto::control::audit::Refused;
-use ringfleet_proto::control::document::TENANT_DEFAULT;
-use ringfleet_proto::control::{Role, Verb, allowed};
+use ringfleet_control::audit::Refused;
+use ringfleet_control::document::TENANT_DEFAULT;
+use ringfleet_control::{Role, Verb, allowed};
 
 use crate::error::{ApiError, ApiResult, Code};
 use crate::principal::{Denial, Principal};

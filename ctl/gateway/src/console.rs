@@ -10,8 +10,8 @@ use axum::Router;
 use axum::http::header::{self, CONTENT_TYPE};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
-use ringfleet_proto::control::Verb;
-use ringfleet_proto::control::document::TENANT_DEFAULT;
+use ringfleet_control::Verb;
+use ringfleet_control::document::TENANT_DEFAULT;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 

@@ -7,7 +7,7 @@ use ringfleet_abi::Verdict;
 use ringfleet_client::{AskError, CallError, KeyError, RefusedReason, TellError};
 use ringfleet_config::by_name::LookupError;
 use ringfleet_config::error::chain;
-use ringfleet_proto::control::RefusalCode;
+use ringfleet_control::RefusalCode;
 use serde_json::{Value, json};
 
 /// The `code` of an error.

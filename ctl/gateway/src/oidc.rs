@@ -16,7 +16,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_config::yaml;
-use ringfleet_proto::control::Role;
+use ringfleet_control::Role;
 use serde::Deserialize;
 use serde_json::Value;
 

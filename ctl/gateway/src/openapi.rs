@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringfleet_config::by_name::NamedSet;
-use ringfleet_proto::control::MessageReport;
+use ringfleet_control::MessageReport;
 use ringfleet_records::Layout;
 use serde_json::{Map, Value, json};
 

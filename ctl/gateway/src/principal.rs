@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringfleet_proto::control::Role;
+use ringfleet_control::Role;
 
 use crate::access::Action;
 use crate::error::ApiError;

@@ -1,6 +1,6 @@
 //! Requests that need more than a client may do: looking at the whole cluster, and changing a table (C11).
 
-use ringfleet_proto::control::{Verb, allowed};
+use ringfleet_control::{Verb, allowed};
 
 use crate::access::{Action, needs};
 use crate::call::Call;

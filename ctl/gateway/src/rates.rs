@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prometheus::IntCounter;
-use ringfleet_proto::control::pace::Pace;
+use ringfleet_control::pace::Pace;
 
 use crate::call::Call;
 use crate::error::{ApiResult, Code};

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ringfleet_client::{CallError, Session};
+use ringfleet_control::{AdminVerb, RefusalCode};
 use ringfleet_env::Instant;
-use ringfleet_proto::control::{AdminVerb, RefusalCode};
 
 use crate::error::{ApiResult, Code};
 use crate::routes::Shared;

@@ -4,10 +4,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringfleet_client::CallError;
+use ringfleet_control::RefusalCode;
+use ringfleet_control::credentials::{CredentialView, SecurityAnswer, SecurityVerb};
+use ringfleet_control::refusals::RefusalMeter;
 use ringfleet_env::Instant;
-use ringfleet_proto::control::RefusalCode;
-use ringfleet_proto::control::credentials::{CredentialView, SecurityAnswer, SecurityVerb};
-use ringfleet_proto::control::refusals::RefusalMeter;
 
 use crate::error::{ApiResult, Code};
 use crate::routes::{GatewayState, Shared};

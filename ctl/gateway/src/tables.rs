@@ -2,7 +2,7 @@
 
 use ringfleet_client::tables::{NewTable, TableError, TableInfo, TableShape};
 use ringfleet_config::error::chain;
-use ringfleet_proto::control::Verb;
+use ringfleet_control::Verb;
 use ringfleet_records::Layout;
 use ringfleet_records::json::parse_exact;
 use serde::Deserialize;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ringfleet_client::Client;
-use ringfleet_proto::control::tenants::TENANTS_MAX;
+use ringfleet_control::tenants::TENANTS_MAX;
 
 use crate::error::{ApiResult, Code};
 use crate::sessions::Sessions;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringfleet_client::{Client, Session, Trace};
 use ringfleet_config::traces::Traces;
-use ringfleet_proto::control::spans::{CALL_ITEMS_MAX, SpanCall, TraceContext, TraceParent};
+use ringfleet_control::spans::{CALL_ITEMS_MAX, SpanCall, TraceContext, TraceParent};
 use serde_json::json;
 use tokio::sync::mpsc;
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use ringfleet_proto::control::Scalar;
+use ringfleet_control::Scalar;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
@@ -160,7 +160,7 @@ impl Serialize for Widened<'_> {
 
 #[cfg(test)]
 mod tests {
-    use ringfleet_proto::control::FieldReport;
+    use ringfleet_control::FieldReport;
 
     use super::*;
 

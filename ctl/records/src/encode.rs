@@ -1,6 +1,6 @@
 //! Values to bytes. The bytes start as zeroes, and padding stays zero, as handlers require.
 
-use ringfleet_proto::control::Scalar;
+use ringfleet_control::Scalar;
 use serde_json::{Map, Value};
 
 use crate::cell::Cell;

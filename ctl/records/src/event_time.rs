@@ -1,6 +1,6 @@
 //! The field that has the event time of a message.
 
-use ringfleet_proto::control::Scalar;
+use ringfleet_control::Scalar;
 
 use crate::layout::{Kind, Layout};
 use crate::rows::Rows;

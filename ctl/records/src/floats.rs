@@ -6,8 +6,8 @@
 
 use std::cmp::Ordering;
 
+use ringfleet_control::{Scalar, Shape, TypedField};
 use ringfleet_ir::floats::{FORMATS, Format, Specials};
-use ringfleet_proto::control::{Scalar, Shape, TypedField};
 
 use crate::cell::Cell;
 use crate::encode::NotRead;

@@ -8,7 +8,7 @@
 
 use std::borrow::Cow;
 
-use ringfleet_proto::control::{FieldReport, MessageReport};
+use ringfleet_control::{FieldReport, MessageReport};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -95,7 +95,7 @@ fn replace_inexact(text: &str, replacement: impl Fn(&str) -> [&str; 3]) -> Cow<'
 
 #[cfg(test)]
 mod tests {
-    use ringfleet_proto::control::Scalar;
+    use ringfleet_control::Scalar;
 
     use super::*;
 

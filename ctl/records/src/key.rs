@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ringfleet_proto::control::{KeyType, TextKey};
+use ringfleet_control::{KeyType, TextKey};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::Value;
 

@@ -10,7 +10,7 @@ use std::str::FromStr;
 
 use ringfleet_abi::KeySpace;
 use ringfleet_abi::hash::fnv1a64;
-use ringfleet_proto::control::{KeyType, SetView, TextKey};
+use ringfleet_control::{KeyType, SetView, TextKey};
 use serde_json::Value;
 
 use crate::cell::{self, Cell};

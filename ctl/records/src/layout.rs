@@ -3,10 +3,8 @@
 use std::fmt;
 use std::ops::Range;
 
+use ringfleet_control::{FieldReport, LargeField, MessageReport, RecordLayout, Scalar, Shape, TypeReport, TypedField};
 use ringfleet_ir::floats::Format;
-use ringfleet_proto::control::{
-    FieldReport, LargeField, MessageReport, RecordLayout, Scalar, Shape, TypeReport, TypedField,
-};
 
 use crate::error::MessageError;
 use crate::summaries::Summary;

@@ -49,7 +49,7 @@ mod tests {
     use rand::rngs::SmallRng;
     use rand::seq::IndexedRandom;
     use rand::{Rng, SeedableRng};
-    use ringfleet_proto::control::{FieldReport, Scalar};
+    use ringfleet_control::{FieldReport, Scalar};
 
     use super::*;
     use crate::{KeyForm, Keys, Layout};

@@ -1,7 +1,7 @@
 //! JSON Schema of a layout.
 
+use ringfleet_control::Scalar;
 use ringfleet_ir::floats::Format;
-use ringfleet_proto::control::Scalar;
 use serde_json::{Map, Value, json};
 
 use crate::encode::is_signed;

@@ -4,8 +4,8 @@
 
 use std::borrow::Cow;
 
+use ringfleet_control::Scalar;
 use ringfleet_ir::summaries::{Reading, Spec};
-use ringfleet_proto::control::Scalar;
 
 use crate::error::MessageError;
 use crate::layout::{Field, Kind, Layout};

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use flate2::write::GzEncoder;
-use ringfleet_proto::control::TextKey;
+use ringfleet_control::TextKey;
 
 use crate::csv_writer::push_text;
 use crate::decode::View;

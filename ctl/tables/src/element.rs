@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use ringfleet_control::{Scalar, Shape};
 use ringfleet_ir::floats::Format;
-use ringfleet_proto::control::{Scalar, Shape};
 use ringfleet_records::{excerpt, floats};
 
 /// The type of a value in a file.

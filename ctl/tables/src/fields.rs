@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfleet_proto::control::{Shape, TypedField};
+use ringfleet_control::{Shape, TypedField};
 use ringfleet_records::{floats, names};
 
 use crate::arrays::{Array, Member, label};

@@ -1,7 +1,7 @@
 //! Rows from the arrays of a file. Only the rows are held in memory.
 
-use ringfleet_proto::control::TypedField;
-use ringfleet_proto::control::tables::TABLE_BYTES_MAX;
+use ringfleet_control::TypedField;
+use ringfleet_control::tables::TABLE_BYTES_MAX;
 use ringfleet_records::names;
 
 use crate::arrays::{Container, Source, label};

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::Path;
 
-use ringfleet_proto::control::TypedField;
-use ringfleet_proto::control::tables::{TableSchema, TableShape};
+use ringfleet_control::TypedField;
+use ringfleet_control::tables::{TableSchema, TableShape};
 use ringfleet_records::read::Options;
 use ringfleet_records::{Encoder, Layout, Loader, Rows};
 use tempfile::NamedTempFile;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ringfleet_client::spans::SpanReader;
 use ringfleet_client::{Client, Session};
+use ringfleet_control::spans::{SpanBatch, SpanCall, SpanFailure};
+use ringfleet_control::{KeyType, MemberView};
 use ringfleet_env::Instant;
-use ringfleet_proto::control::spans::{SpanBatch, SpanCall, SpanFailure};
-use ringfleet_proto::control::{KeyType, MemberView};
 
 pub use self::span::{Actor, How, Message, Outcome, Sender, Sent, Span};
 pub use self::tree::{SPANS_MAX, Trace};

@@ -10,8 +10,8 @@ use ringfleet_abi::span::{
 };
 use ringfleet_abi::{ActorId, DeadReason, Failure, Hlc, SetId};
 use ringfleet_actor::Fault;
-use ringfleet_proto::control::TypeReport;
-use ringfleet_proto::control::spans::{Cause, Origin, SpanBatch, SpanSet};
+use ringfleet_control::TypeReport;
+use ringfleet_control::spans::{Cause, Origin, SpanBatch, SpanSet};
 use ringfleet_records::{Key, Layout};
 use serde::{Serialize, Serializer};
 use serde_json::Value;

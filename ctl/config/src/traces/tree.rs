@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringfleet_abi::Hlc;
 use ringfleet_client::Session;
-use ringfleet_proto::control::spans::{CALL_ITEMS_MAX, Cause, Origin, SpanCall, TraceId};
+use ringfleet_control::spans::{CALL_ITEMS_MAX, Cause, Origin, SpanCall, TraceId};
 use serde::Serialize;
 
 use super::{How, Inquiry, Span, Traces, name_keys};

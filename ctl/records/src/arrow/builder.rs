@@ -8,7 +8,7 @@ use arrow_array::types as t;
 use arrow_array::{ArrayRef, ListArray, PrimitiveArray, RecordBatch, StructArray, UInt64Array};
 use arrow_buffer::{MutableBuffer, OffsetBuffer};
 use arrow_schema::{DataType, Field, Fields, Schema, SchemaRef};
-use ringfleet_proto::control::{Scalar, TextKey};
+use ringfleet_control::{Scalar, TextKey};
 
 use crate::decode::View;
 use crate::error::MessageError;

@@ -1,6 +1,6 @@
 //! Batches of plain numbers, encoded a column at a time. Any other batch, and any with a bad value, is left to the row-wise encoder.
 
-use ringfleet_proto::control::Scalar;
+use ringfleet_control::Scalar;
 
 use super::columns::Cursor;
 use crate::layout::Kind;

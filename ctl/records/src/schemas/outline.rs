@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use ringfleet_proto::control::Scalar;
+use ringfleet_control::Scalar;
 use serde_json::{Value, json};
 
 use crate::layout::{Kind, Layout};

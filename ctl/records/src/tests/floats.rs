@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use ringfleet_control::{FieldReport, Shape, TypedField};
 use ringfleet_ir::floats::{self, FORMATS};
-use ringfleet_proto::control::{FieldReport, Shape, TypedField};
 
 use super::*;
 

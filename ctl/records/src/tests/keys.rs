@@ -108,7 +108,7 @@ fn a_dense_set_refuses_other_keys_as_they_were_typed() {
 
 #[test]
 fn in_a_set_with_text_keys_every_text_is_itself_and_an_integer_is_its_digits() {
-    use ringfleet_proto::control::KeyType;
+    use ringfleet_control::KeyType;
 
     let declared = |form, key_type| Keys::new(form, "flights.carrier").typed(key_type);
     let texts = declared(KeyForm::Auto, KeyType::Text);
@@ -134,7 +134,7 @@ fn in_a_set_with_text_keys_every_text_is_itself_and_an_integer_is_its_digits() {
 fn any_text_key_and_any_unnamed_one_is_written_and_read_back_as_the_same_actor() {
     use rand::rngs::SmallRng;
     use rand::{Rng, SeedableRng};
-    use ringfleet_proto::control::KeyType;
+    use ringfleet_control::KeyType;
 
     let parts =
         ["a", "7", "0", ".", "e", "é", " ", "\t", "\n", "\r", "\"", "'", ",", ";", "=", "-", "\\", "NA", "key", "0x"];

@@ -9,7 +9,7 @@ mod round_trip;
 
 use std::io::{Cursor, Write};
 
-use ringfleet_proto::control::Scalar;
+use ringfleet_control::Scalar;
 use serde_json::{Value, json};
 
 use crate::layout::{Field, Kind};

@@ -137,7 +137,7 @@ fn an_export_names_the_same_actors_whatever_the_syntax_of_their_keys() {
 #[test]
 fn an_export_gives_back_every_text_key_or_is_refused() {
     let record = layout(&[("n", Kind::Number(Scalar::U8))]);
-    let keys = keys().typed(ringfleet_proto::control::KeyType::Text);
+    let keys = keys().typed(ringfleet_control::KeyType::Text);
     let encoder = Encoder::new(&record, "key", &keys).unwrap();
     for text in ["\u{feff}a", " a", "007", "1e3", "=1", "'=1", "'", "\"", "a\nb", "#a", "```", "key", "NA", " "] {
         for format in formats() {

@@ -1,6 +1,6 @@
 //! What a handler expects of a model, and how the model's features map to the handler's.
 
-use ringfleet_proto::control::tables::TableSchema;
+use ringfleet_control::tables::TableSchema;
 use ringfleet_records::{excerpt, names};
 
 use super::ModelOptions;
@@ -55,7 +55,7 @@ impl ModelTarget {
             Some(listed) => Passed::Position(listed.to_vec()),
         };
         let declared = schema.features.iter().map(|it| (it.name.clone(), passed(&it.categories))).collect();
-        let is_padded = ringfleet_proto::control::tenants::local_name(&schema.name) == PADDED_TABLE;
+        let is_padded = ringfleet_control::tenants::local_name(&schema.name) == PADDED_TABLE;
         Ok(Self { features, outputs: schema.outputs.unwrap_or(1) as usize, declared, is_padded })
     }
 

@@ -1,6 +1,6 @@
 //! Models of DataFrames, from `fixtures/make_frames.py`: names, categories, markers, warnings and the check.
 
-use ringfleet_proto::control::tables::{TableSchema, TableShape};
+use ringfleet_control::tables::{TableSchema, TableShape};
 
 use super::{assert_refused, fixture, path};
 use crate::{

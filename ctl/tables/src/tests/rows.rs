@@ -1,5 +1,5 @@
-use ringfleet_proto::control::tables::{TableSchema, TableShape};
-use ringfleet_proto::control::{Scalar, Shape, TypedField};
+use ringfleet_control::tables::{TableSchema, TableShape};
+use ringfleet_control::{Scalar, Shape, TypedField};
 
 use super::{assert_refused, fixture, path, safetensors};
 use crate::{Error, ImportOptions, Imported, import_bytes, import_file};
