@@ -18,7 +18,7 @@
 //!   generation g is gone --> ReportDevice{g, up: false} ... a new process is ready --> ReportDevice{g + 1, up: true} --> shards may come
 //! ```
 //! The next owner may begin as soon as the log has the record. So a loss is reported when generation g does nothing any more that anybody
-//! takes notice of, nothing more is accepted for its shards, and nothing that they sent is under way (`node/proto/src/node/lost.rs` says how).
+//! takes notice of, nothing more is accepted for its shards, and nothing that they sent is under way (`node/core/src/node/lost.rs` says how).
 //!
 //! A residence in a view belongs to the generation in which it began: those on a device whose `since_index` is before the
 //! [`DeviceView::since_index`](super::view::DeviceView::since_index) are over. In a view that has the record there are none. Reports may
