@@ -68,12 +68,12 @@ def find(it: object) -> Callable[..., Value] | None:
     return _FUNCTIONS.get(id(it))
 
 
-def iterates(it: object) -> bool:
+def takes_iterable(it: object) -> bool:
     """Whether it may take an iterator or a key function."""
     return any(it is known for known in (sum, min, max, any, all, list, sorted, enumerate, zip))
 
 
-def advice(it: Any) -> str:
+def refusal_cause(it: Any) -> str:
     name, owner = getattr(it, "__name__", type(it).__name__), getattr(it, "__self__", None)
     module = str(getattr(it, "__module__", None) or getattr(owner, "__module__", "")).partition(".")[0]
     if isinstance(it, type) and module not in sys.stdlib_module_names:
@@ -88,9 +88,9 @@ def _inlined(function: Callable[..., Any]) -> Callable[..., Value]:
 
 
 def _len(flow: Flow, value: Value, /) -> Value:
-    if isinstance(value := expressions.present(flow, value), Text):
+    if isinstance(value := expressions.unwrap(flow, value), Text):
         return calls.inline(flow, prelude.characters, [value]) if value.known is None else integer(len(value.known))
-    return sequences.length(flow, expressions.elements(flow, value))
+    return sequences.length(flow, expressions.as_sequence(flow, value))
 
 
 def _range(flow: Flow, first: Value, stop: Value | None = None, step: Value = ONE, /) -> Value:
@@ -99,27 +99,29 @@ def _range(flow: Flow, first: Value, stop: Value | None = None, step: Value = ON
 
 
 def _enumerate(flow: Flow, items: Value, /, start: Value = ZERO) -> Value:
-    return Lazy("enumerate", (statements.named(flow, expressions.elements(flow, items)), numbers.as_int(flow, start)))
+    return Lazy(
+        "enumerate", (statements.materialized(flow, expressions.as_sequence(flow, items)), numbers.as_int(flow, start))
+    )
 
 
 def _zip(flow: Flow, *parts: Value, strict: Value = FALSE) -> Value:
     if strict != FALSE and len(parts) > 1:
         return flow.refuse("`strict` is not supported; compare the lengths with `len`")
-    return Lazy("zip", tuple(expressions.elements(flow, part) for part in parts))
+    return Lazy("zip", tuple(expressions.as_sequence(flow, part) for part in parts))
 
 
 def _reversed(flow: Flow, items: Value, /) -> Value:
     return Lazy("reversed", (items, sequences.length(flow, items)))
 
 
-def _extreme(
+def _min_max(
     is_max: bool, flow: Flow, first: Value, /, *rest: Value, key: Value = NONE, default: Value | None = None
 ) -> Value:
     values, ints = [first, *rest], [it for it in (first, *rest) if isinstance(it, Int)]
     if rest and key == NONE and len(ints) == len(values):
         for it in ints:
             integers.check_size(flow, it)
-        return functools.reduce(lambda a, b: integers.extreme(flow, "Max" if is_max else "Min", a, b), ints)
+        return functools.reduce(lambda a, b: integers.min_max(flow, "Max" if is_max else "Min", a, b), ints)
     items = Items(tuple(values)) if rest else first
     arguments = [items, key, TRUE if is_max else FALSE]
     return calls.inline(flow, prelude.extreme, [*arguments, TRUE if default else FALSE, default or NONE])
@@ -133,23 +135,23 @@ def _sum(flow: Flow, items: Value, /, start: Value = ZERO) -> Value:
 def _round(flow: Flow, number: Value, ndigits: Value = NONE) -> Value:
     def of(it: Int | Float) -> Value:
         if ndigits == NONE:
-            return it if isinstance(it, Int) else _whole(flow, numbers.call_library(flow, "nearest", [it]))
+            return it if isinstance(it, Int) else _to_int(flow, numbers.call_library(flow, "nearest", [it]))
         if isinstance(it, Int):
             integers.check_size(flow, it)
         digits = integers.clamped(flow, numbers.as_int(flow, ndigits), integer(-400), integer(400))
         return calls.inline(flow, prelude.round_int if isinstance(it, Int) else prelude.round_float, [it, digits])
 
-    return numbers.split(flow, number, of)
+    return numbers.for_each_type(flow, number, of)
 
 
-def _whole(flow: Flow, value: Value) -> Value:
-    return numbers.split(flow, value, lambda it: it if isinstance(it, Int) else numbers.truncated(flow, it))
+def _to_int(flow: Flow, value: Value) -> Value:
+    return numbers.for_each_type(flow, value, lambda it: it if isinstance(it, Int) else numbers.truncated(flow, it))
 
 
 def _rounding(op: str) -> Callable[..., Value]:
     def rounded(flow: Flow, value: Value, /) -> Value:
-        return numbers.split(
-            flow, value, lambda it: it if isinstance(it, Int) else _whole(flow, Float(flow.op(op, F64, it.op)))
+        return numbers.for_each_type(
+            flow, value, lambda it: it if isinstance(it, Int) else _to_int(flow, Float(flow.op(op, F64, it.op)))
         )
 
     return rounded
@@ -161,7 +163,7 @@ def _float(flow: Flow, value: Value = ZERO, /) -> Value:
     return numbers.as_float(flow, value)
 
 
-def _size_is(name: str) -> Callable[..., Value]:
+def _infinity_test(name: str) -> Callable[..., Value]:
     def test(flow: Flow, value: Value, /) -> Value:
         size = numbers.absolute(flow, numbers.as_float(flow, value))
         return comparisons.compare(flow, name, size, floating(math.inf))
@@ -178,7 +180,7 @@ def _copysign(flow: Flow, size: Value, sign: Value, /) -> Value:
 
 
 def _replace(flow: Flow, record: Value, /, **changes: Value) -> Value:
-    record = expressions.present(flow, record)
+    record = expressions.unwrap(flow, record)
     if not isinstance(record, Ref) or type(record.ty) is not RecordType:
         flow.refuse(f"a record is needed here, not {kind_name(record)}")
     for name in changes.keys() - record.ty.fields.keys():
@@ -188,9 +190,9 @@ def _replace(flow: Flow, record: Value, /, **changes: Value) -> Value:
 
 
 def _copy(flow: Flow, value: Value, /) -> Value:
-    value = expressions.present(flow, value)
+    value = expressions.unwrap(flow, value)
     return (
-        sequences.listed(flow, value)
+        sequences.to_list(flow, value)
         if kind_name(value) == "list"
         else _replace(flow, value)
         if isinstance(value, Ref)
@@ -199,7 +201,7 @@ def _copy(flow: Flow, value: Value, /) -> Value:
 
 
 def _deepcopy(flow: Flow, value: Value, /) -> Value:
-    value = expressions.present(flow, value)
+    value = expressions.unwrap(flow, value)
     if isinstance(value, Items):
         if len(list(refs(value))) > 1:
             flow.refuse("`deepcopy` would keep an object that stands twice here as one; copy each by itself")
@@ -210,7 +212,7 @@ def _deepcopy(flow: Flow, value: Value, /) -> Value:
     aliases.check_read(flow, value)
     copied = Ref(Root(places.copy_of(flow, value), "local"), (), value.ty)
     # The copy of a field's list is a plain one.
-    return copied if isinstance(value.ty, RecordType) else places.new_list(flow, copied, places.plain(value.ty))  # type: ignore[arg-type]
+    return copied if isinstance(value.ty, RecordType) else places.new_list(flow, copied, places.variable_type(value.ty))  # type: ignore[arg-type]
 
 
 def _library(flow: Flow, name: Value, *arguments: Value) -> Value:
@@ -233,22 +235,22 @@ def _call_without_effects(flow: Flow, key: Value, item: Value) -> Value:
 
 
 def _is_float(flow: Flow, value: Value) -> Value:
-    return numbers.split(flow, value, lambda it: TRUE if isinstance(it, Float) else FALSE)
+    return numbers.for_each_type(flow, value, lambda it: TRUE if isinstance(it, Float) else FALSE)
 
 
 _TABLE: list[tuple[Any, Callable[..., Value]]] = [
-    (abs, lambda flow, value, /: numbers.split(flow, value, lambda it: numbers.absolute(flow, it))),
+    (abs, lambda flow, value, /: numbers.for_each_type(flow, value, lambda it: numbers.absolute(flow, it))),
     (all, _inlined(prelude.every)),
     (any, _inlined(prelude.some)),
     (bool, lambda flow, value=FALSE, /: comparisons.truth(flow, value)),
     (divmod, _inlined(prelude.quotient_and_rest)),
     (enumerate, _enumerate),
     (float, _float),
-    (int, lambda flow, value=ZERO, /: _whole(flow, value)),
+    (int, lambda flow, value=ZERO, /: _to_int(flow, value)),
     (len, _len),
-    (list, lambda flow, items=Items(()), /: sequences.listed(flow, items)),  # noqa: B008
-    (max, functools.partial(_extreme, True)),
-    (min, functools.partial(_extreme, False)),
+    (list, lambda flow, items=Items(()), /: sequences.to_list(flow, items)),  # noqa: B008
+    (max, functools.partial(_min_max, True)),
+    (min, functools.partial(_min_max, False)),
     (pow, lambda flow, base, exp: expressions.binary(flow, "Pow", base, exp)),
     (range, _range),
     (reversed, _reversed),
@@ -266,8 +268,8 @@ _TABLE: list[tuple[Any, Callable[..., Value]]] = [
     (math.fabs, lambda flow, value, /: numbers.absolute(flow, numbers.as_float(flow, value))),
     (math.floor, _rounding("Floor")),
     (math.fmod, _inlined(prelude.fmod)),
-    (math.isfinite, _size_is("Lt")),
-    (math.isinf, _size_is("Eq")),
+    (math.isfinite, _infinity_test("Lt")),
+    (math.isinf, _infinity_test("Eq")),
     (math.isnan, lambda flow, value, /: Bool(flow.op("IsNan", BOOL, numbers.as_float(flow, value).op))),
     (math.log, _inlined(prelude.log)),
     (math.log10, _inlined(prelude.log10)),
@@ -281,7 +283,7 @@ _TABLE: list[tuple[Any, Callable[..., Value]]] = [
     (prelude.instruction, _instruction),
     (prelude.is_float, _is_float),
     (prelude.call_without_effects, _call_without_effects),
-    (prelude.present, lambda flow, value: expressions.present(flow, value)),
+    (prelude.unwrap, lambda flow, value: expressions.unwrap(flow, value)),
     (prelude.swap, lambda flow, *arguments: methods.swap(flow, *arguments)),
     (prelude.byte_count, lambda flow, text: sequences.text_bytes(flow, text)),
     (prelude.byte_at, lambda flow, text, at: sequences.text_byte(flow, text, at)),

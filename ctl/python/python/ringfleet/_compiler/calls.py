@@ -19,7 +19,7 @@ from . import builtin, context, expressions, methods, places, prelude, sequences
 from .frames import Frame
 from .ir import Const
 from .liveness import Liveness, assigned
-from .values import CTX, Lazy, Member, Ref, Static, Value, is_plain_enum, kind_name
+from .values import CTX, EnumMember, Lazy, Ref, Static, Value, is_plain_enum, kind_name
 
 if TYPE_CHECKING:
     from .flow import Flow, Label
@@ -34,19 +34,21 @@ def call(flow: Flow, node: ast.Call) -> Value:
     if any(keyword.arg is None for keyword in node.keywords):
         flow.refuse("`**` cannot unpack arguments; write them one by one")
     name = flow.frame.mangled(node.func.attr) if isinstance(node.func, ast.Attribute) else None
-    subject = expressions.present(
+    subject = expressions.unwrap(
         flow, expressions.evaluate(flow, node.func.value if isinstance(node.func, ast.Attribute) else node.func)
     )
-    if name and isinstance(subject, Static) and isinstance(subject.it, ModuleType | type):
+    if name and isinstance(subject, Static) and isinstance(subject.obj, ModuleType | type):
         subject, name = expressions.attribute(flow, subject, name), None
-    iterates = name in ("extend", "sort") if name else isinstance(subject, Static) and builtin.iterates(subject.it)
-    key, nodes = flow.hold(subject), [*node.args, *(keyword.value for keyword in node.keywords)]
+    iterates = (
+        name in ("extend", "sort") if name else isinstance(subject, Static) and builtin.takes_iterable(subject.obj)
+    )
+    key, nodes = flow.pin(subject), [*node.args, *(keyword.value for keyword in node.keywords)]
     values = expressions.evaluate_all(
         flow, nodes, expressions.iterable if iterates or flow.frame.is_prelude else expressions.evaluate
     )
     arguments = values[: len(node.args)]
     keywords = {str(it.arg): value for it, value in zip(node.keywords, values[len(node.args) :], strict=True)}
-    subject = flow.take(key)
+    subject = flow.unpin(key)
     return _method(flow, subject, name, arguments, keywords) if name else apply(flow, subject, arguments, keywords)
 
 
@@ -55,12 +57,12 @@ def _method(flow: Flow, subject: Value, name: str, arguments: list[Value], keywo
         return context.call(flow, name, arguments, keywords)
     if isinstance(subject, Ref) and isinstance(subject.ty, SummaryType):
         return summaries.call(flow, subject, name, arguments, keywords)
-    if not isinstance(subject, Member | Ref) or not isinstance(cls := getattr(subject.ty, "cls", None), type):
+    if not isinstance(subject, EnumMember | Ref) or not isinstance(cls := getattr(subject.ty, "cls", None), type):
         return methods.call(flow, subject, name, arguments, keywords)
     found = inspect.getattr_static(cls, name, None)
     if isinstance(found, FunctionType):
         return inline(flow, found, [subject, *arguments], keywords)
-    if isinstance(subject, Member) and found is not None and not is_plain_enum(subject) and name not in vars(cls):
+    if isinstance(subject, EnumMember) and found is not None and not is_plain_enum(subject) and name not in vars(cls):
         return methods.call(flow, expressions.member_value(flow, subject), name, arguments, keywords)
     if not isinstance(found, staticmethod | classmethod):
         flow.refuse(f"{cls.__name__} has no method `{name}`")
@@ -72,7 +74,7 @@ def apply(flow: Flow, callee: Value, arguments: list[Value], keywords: dict[str,
         return _lambda(flow, callee, arguments)
     if not isinstance(callee, Static):
         flow.refuse(f"{kind_name(callee)} cannot be called")
-    it = callee.it
+    it = callee.obj
     if known := builtin.find(it):
         return invoke(flow, known, getattr(it, "__name__", ""), arguments, keywords)
     if declaration(it):
@@ -84,14 +86,14 @@ def apply(flow: Flow, callee: Value, arguments: list[Value], keywords: dict[str,
         and it._missing_.__func__ is enum.Enum._missing_.__func__  # type: ignore[attr-defined]
     ):
         cases = [(expressions.lift(flow, member.value), expressions.lift(flow, member)) for member in it]
-        if isinstance(arguments[0], Member) and arguments[0].ty.cls is it:
+        if isinstance(arguments[0], EnumMember) and arguments[0].ty.cls is it:
             return arguments[0]
         return sequences.lookup(flow, arguments[0], cases, lambda: flow.fault("out_of_bounds"))
     function = it.__func__ if isinstance(it, MethodType) and isinstance(it.__self__, type) else it
     package = str(getattr(function, "__module__", "")).partition(".")[0]
     is_library = package in ("numpy", "pandas") or package in sys.stdlib_module_names and package != "__main__"
     if not isinstance(function, FunctionType) or is_library:
-        flow.refuse(builtin.advice(it))
+        flow.refuse(builtin.refusal_cause(it))
     return inline(flow, function, arguments if function is it else [Static(it.__self__), *arguments], keywords)
 
 
@@ -130,7 +132,7 @@ def inline(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str
     if inspect.isgeneratorfunction(function):
         flow.refuse(f"`{function.__name__}` is a generator; return a list")
     if not is_prelude:
-        flow.findings.lines.setdefault(source, set()).add((_sources.first_line(node), node.end_lineno or node.lineno))
+        flow.facts.lines.setdefault(source, set()).add((_sources.first_line(node), node.end_lineno or node.lineno))
     bound, liveness = _bind(flow, function, arguments, keywords or {}), _liveness(node)
 
     def body(end: Label) -> Value:
@@ -142,7 +144,7 @@ def inline(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str
                 value = bound.arguments[name] if name in bound.arguments else expressions.lift(flow, parameter.default)
                 flow.variables[frame.serial, name] = value
             for name in bound.signature.parameters:
-                held = statements.named(flow, flow.variables[frame.serial, name])
+                held = statements.materialized(flow, flow.variables[frame.serial, name])
                 flow.variables[frame.serial, name] = held
             return statements.block(flow, node.body)
 
@@ -183,7 +185,7 @@ def special_method(cls: type) -> FunctionType | None:
 
 
 def class_layout(flow: Flow, cls: type) -> RecordType:
-    flow.findings.classes[cls] = None
+    flow.facts.classes[cls] = None
     return record_type(cls)
 
 
@@ -194,8 +196,8 @@ def _construct(flow: Flow, ty: RecordType, arguments: list[Value], keywords: dic
 
 def build_record(flow: Flow, ty: RecordType, given: dict[str, Value]) -> Ref:
     # They are held, so that an object that stands twice among them is seen to be shared.
-    keys = {name: flow.hold(value) for name, value in given.items()}
-    fields = {name: places.to_field(flow, flow.take(key), ty.fields[name], "local") for name, key in keys.items()}
+    keys = {name: flow.pin(value) for name, value in given.items()}
+    fields = {name: places.to_field(flow, flow.unpin(key), ty.fields[name], "local") for name, key in keys.items()}
     for it in dataclasses.fields(ty.cls):
         if it.name not in fields:
             field_type, label = ty.fields[it.name], f"{ty.cls.__name__}.{it.name}"

@@ -8,21 +8,21 @@ from typing import TYPE_CHECKING
 
 from .._layouts import BOOL, I8, I128, ListType, RecordType
 from . import calls, expressions, integers, numbers, places, prelude, sequences
-from .ir import Id, Local, whole
+from .ir import Local, LocalId, place_of
 from .values import (
     FALSE,
     NONE,
     TRUE,
     Bool,
+    EnumMember,
     Float,
     Int,
     Items,
     Lazy,
     Maybe,
-    Member,
     Ref,
-    Rows,
     Static,
+    TableRows,
     Text,
     Value,
     as_bool,
@@ -34,24 +34,24 @@ from .values import (
 if TYPE_CHECKING:
     from .flow import Flow
 
-_EXACT = 1 << 53
+_EXACT_INT_MAX = 1 << 53
 _MIRRORED = {"Lt": "Gt", "Le": "Ge", "Gt": "Lt", "Ge": "Le"}
 
 
-def both(flow: Flow, a: Bool, b: Bool) -> Bool:
+def logical_and(flow: Flow, a: Bool, b: Bool) -> Bool:
     if a.known is not None or b.known is not None:
         return FALSE if FALSE in (a, b) else b if a.known else a
     return Bool(flow.op("And", BOOL, a.op, b.op))
 
 
-def either(flow: Flow, a: Bool, b: Bool) -> Bool:
+def logical_or(flow: Flow, a: Bool, b: Bool) -> Bool:
     if a.known is not None or b.known is not None:
         return TRUE if TRUE in (a, b) else a if b == FALSE else b
     return Bool(flow.op("Or", BOOL, a.op, b.op))
 
 
-def _unless_none(flow: Flow, value: Maybe, then: Callable[[Value], Value]) -> Bool:
-    return as_bool(flow.choose(value.is_absent, lambda: then(NONE), lambda: then(value.value)))
+def _branch_on_none(flow: Flow, value: Maybe, then: Callable[[Value], Value]) -> Bool:
+    return as_bool(flow.branch(value.is_absent, lambda: then(NONE), lambda: then(value.value)))
 
 
 def truth(flow: Flow, value: Value) -> Bool:
@@ -59,32 +59,36 @@ def truth(flow: Flow, value: Value) -> Bool:
         case Bool():
             return value
         case Maybe():
-            return _unless_none(flow, value, lambda it: truth(flow, it))
-        case Member():
-            return as_bool(expressions.by_member(flow, value, bool))
+            return _branch_on_none(flow, value, lambda it: truth(flow, it))
+        case EnumMember():
+            return as_bool(expressions.map_member(flow, value, bool))
         case Text():
             return integers.compare(flow, "Gt", sequences.text_bytes(flow, value), integers.ZERO)
-        case Items() | Ref(ty=ListType()) | Rows() | Lazy(kind="range"):
+        case Items() | Ref(ty=ListType()) | TableRows() | Lazy(kind="range"):
             return integers.compare(flow, "Gt", sequences.length(flow, value), integers.ZERO)
         case Ref():
             return TRUE
-        case Static(it=None | dict() | set() | frozenset()):
-            return boolean(bool(value.it))
+        case Static(obj=None | dict() | set() | frozenset()):
+            return boolean(bool(value.obj))
     return flow.negation(equal(flow, numbers.number(flow, value), integers.ZERO))
 
 
-def _of_numbers(flow: Flow, name: str, a: Value, b: Value) -> Bool:
-    return as_bool(numbers.split(flow, a, lambda x: numbers.split(flow, b, lambda y: _of_two(flow, name, x, y))))
+def _compare_numbers(flow: Flow, name: str, a: Value, b: Value) -> Bool:
+    return as_bool(
+        numbers.for_each_type(
+            flow, a, lambda x: numbers.for_each_type(flow, b, lambda y: _compare_exactly(flow, name, x, y))
+        )
+    )
 
 
-def _of_two(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> Value:
+def _compare_exactly(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> Value:
     if a.known is not None and b.known is not None:
         return boolean(integers.COMPARISONS[name](a.known, b.known))
     if isinstance(a, Float):
         return (
             Bool(flow.op(name, BOOL, a.op, b.op))
             if isinstance(b, Float)
-            else _of_two(flow, _MIRRORED.get(name, name), b, a)
+            else _compare_exactly(flow, _MIRRORED.get(name, name), b, a)
         )
     if isinstance(b, Int):
         return integers.compare(flow, name, a, b)
@@ -92,32 +96,40 @@ def _of_two(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> Value:
     if a.known is not None and near.known != a.known:
         # A constant that no float equals: a float lies on the same side of it as of its nearest float, or is that.
         tie = boolean(integers.COMPARISONS[name](a.known, near.known))
-        return flow.choose(equal(flow, near, b), lambda: tie, lambda: _of_two(flow, name, near, b))
-    if a.known is not None or -_EXACT <= a.lo and a.hi <= _EXACT or b.known is not None and abs(b.known) < _EXACT:
-        return _of_two(flow, name, near, b)
+        return flow.branch(equal(flow, near, b), lambda: tie, lambda: _compare_exactly(flow, name, near, b))
+    if (
+        a.known is not None
+        or -_EXACT_INT_MAX <= a.lo
+        and a.hi <= _EXACT_INT_MAX
+        or b.known is not None
+        and abs(b.known) < _EXACT_INT_MAX
+    ):
+        return _compare_exactly(flow, name, near, b)
     # Rounding keeps the order, so only a tie needs the integers.
-    return flow.choose(
+    return flow.branch(
         Bool(flow.op("Eq", BOOL, near.op, b.op)),
         lambda: Bool(flow.op(name, BOOL, integers.operand(flow, a, I128), flow.op("Cast", I128, b.op))),
-        lambda: _of_two(flow, name, near, b),
+        lambda: _compare_exactly(flow, name, near, b),
     )
 
 
 def text_query(flow: Flow, op: str, a: Text, b: Text) -> Local:
     result = Local(I8 if op == "Compare" else BOOL)
-    on = a.op if isinstance(a.op, Local) else flow.put(Local(a.op.ty), {"Use": a.op})
-    flow.emit({"Bounded": {"op": op, "on": whole(on), "args": [b.op], "to": Id(result)}})
+    on = a.op if isinstance(a.op, Local) else flow.assign(Local(a.op.ty), {"Use": a.op})
+    flow.emit({"Bounded": {"op": op, "on": place_of(on), "args": [b.op], "to": LocalId(result)}})
     return result
 
 
-def _of_texts(flow: Flow, name: str, a: Text, b: Text) -> Bool:
+def _compare_texts(flow: Flow, name: str, a: Text, b: Text) -> Bool:
     if a.known is not None and b.known is not None:
         return boolean(integers.COMPARISONS[name](a.known, b.known))
     return integers.compare(flow, name, Int(text_query(flow, "Compare", a, b), -1, 1), integers.ZERO)
 
 
-def _unmixed(flow: Flow, value: Value) -> Value:
-    return expressions.member_value(flow, value) if isinstance(value, Member) and not is_plain_enum(value) else value
+def _enum_as_value(flow: Flow, value: Value) -> Value:
+    return (
+        expressions.member_value(flow, value) if isinstance(value, EnumMember) and not is_plain_enum(value) else value
+    )
 
 
 def _is_list(value: Value) -> bool:
@@ -126,28 +138,28 @@ def _is_list(value: Value) -> bool:
 
 def equal(flow: Flow, a: Value, b: Value) -> Bool:
     if isinstance(a, Maybe):
-        return _unless_none(flow, a, lambda it: equal(flow, it, b))
+        return _branch_on_none(flow, a, lambda it: equal(flow, it, b))
     if isinstance(b, Maybe):
-        return _unless_none(flow, b, lambda it: equal(flow, a, it))
-    if isinstance(a, Member) and isinstance(b, Member) and a.ty == b.ty:
+        return _branch_on_none(flow, b, lambda it: equal(flow, a, it))
+    if isinstance(a, EnumMember) and isinstance(b, EnumMember) and a.ty == b.ty:
         return boolean(a.known is b.known) if None not in (a.known, b.known) else Bool(flow.op("Eq", BOOL, a.op, b.op))
-    a, b = _unmixed(flow, a), _unmixed(flow, b)
+    a, b = _enum_as_value(flow, a), _enum_as_value(flow, b)
     if numbers.is_number(a) and numbers.is_number(b):
-        return _of_numbers(flow, "Eq", a, b)
+        return _compare_numbers(flow, "Eq", a, b)
     match a, b:
         case Text(), Text():
-            return _of_texts(flow, "Eq", a, b)
+            return _compare_texts(flow, "Eq", a, b)
         case Ref(), Ref() if a.ty == b.ty:
             return Bool(flow.op("Eq", BOOL, places.operand_of(flow, a), places.operand_of(flow, b)))
         case Items(), Items() if _is_list(a) == _is_list(b):
             result = boolean(len(a.parts) == len(b.parts))
             for x, y in zip(a.parts, b.parts, strict=False):
-                result = both(flow, result, equal(flow, x, y))
+                result = logical_and(flow, result, equal(flow, x, y))
             return result
     if _is_list(a) and _is_list(b):
         return as_bool(calls.inline(flow, prelude.lists_equal, [a, b]))
     for it in (a, b):
-        if isinstance(it, Static | Lazy | Rows) and it != NONE:
+        if isinstance(it, Static | Lazy | TableRows) and it != NONE:
             flow.refuse(
                 f"{kind_name(it)} cannot be compared; compare numbers, strings, enums, records, tuples or lists"
             )
@@ -155,11 +167,11 @@ def equal(flow: Flow, a: Value, b: Value) -> Bool:
 
 
 def ordered(flow: Flow, name: str, a: Value, b: Value) -> Bool:
-    a, b = (_unmixed(flow, expressions.present(flow, it)) for it in (a, b))
+    a, b = (_enum_as_value(flow, expressions.unwrap(flow, it)) for it in (a, b))
     if numbers.is_number(a) and numbers.is_number(b):
-        return _of_numbers(flow, name, a, b)
+        return _compare_numbers(flow, name, a, b)
     if isinstance(a, Text) and isinstance(b, Text):
-        return _of_texts(flow, name, a, b)
+        return _compare_texts(flow, name, a, b)
     if not (isinstance(a, Items) and isinstance(b, Items) and _is_list(a) == _is_list(b)):
         advice = "; compare tuples of their fields" if isinstance(a, Ref) and isinstance(a.ty, RecordType) else ""
         flow.refuse(f"{kind_name(a)} and {kind_name(b)} have no order here{advice}")
@@ -167,7 +179,7 @@ def ordered(flow: Flow, name: str, a: Value, b: Value) -> Bool:
         return boolean(integers.COMPARISONS[name](len(a.parts), len(b.parts)))
     x, y, rests = a.parts[0], b.parts[0], [replace(it, parts=it.parts[1:]) for it in (a, b)]
     return as_bool(
-        flow.choose(equal(flow, x, y), lambda: ordered(flow, name, *rests), lambda: ordered(flow, name, x, y))
+        flow.branch(equal(flow, x, y), lambda: ordered(flow, name, *rests), lambda: ordered(flow, name, x, y))
     )
 
 
@@ -177,22 +189,22 @@ def identical(flow: Flow, a: Value, b: Value) -> Bool:
     if b == NONE:
         return a.is_absent if isinstance(a, Maybe) else boolean(a == NONE)
     if isinstance(a, Maybe) and not isinstance(b, Maybe):
-        return _unless_none(flow, a, lambda it: identical(flow, it, b))
-    if isinstance(a, Bool | Member) and isinstance(b, Bool | Member):
+        return _branch_on_none(flow, a, lambda it: identical(flow, it, b))
+    if isinstance(a, Bool | EnumMember) and isinstance(b, Bool | EnumMember):
         return equal(flow, a, b) if a.op.ty == b.op.ty else FALSE
     flow.refuse("`is` compares only with None, or two bools or enum members; write `==`")
 
 
 def contains(flow: Flow, item: Value, container: Value) -> Bool:
-    container = expressions.present(flow, container)
+    container = expressions.unwrap(flow, container)
     if isinstance(container, Text):
-        part = expressions.present(flow, item)
+        part = expressions.unwrap(flow, item)
         if not isinstance(part, Text):
             flow.refuse(f"a string can contain only a string, not {kind_name(part)}")
         return Bool(text_query(flow, "Contains", container, part))
-    if isinstance(container, Static) and isinstance(container.it, dict | set | frozenset):
+    if isinstance(container, Static) and isinstance(container.obj, dict | set | frozenset):
         container = expressions.lift(
-            flow, tuple(container.it if isinstance(container.it, dict) else sorted(container.it, key=repr))
+            flow, tuple(container.obj if isinstance(container.obj, dict) else sorted(container.obj, key=repr))
         )
     if (
         isinstance(container, Lazy)
@@ -205,7 +217,7 @@ def contains(flow: Flow, item: Value, container: Value) -> Bool:
         return as_bool(calls.inline(flow, prelude.contains, [container, item]))
     result = FALSE
     for part in container.parts:
-        result = either(flow, result, equal(flow, item, part))
+        result = logical_or(flow, result, equal(flow, item, part))
     return result
 
 

@@ -23,8 +23,8 @@ from .._layouts import (
     size,
 )
 from . import calls, expressions, integers, numbers, places, sequences
-from .ir import Id, Local, Named, Operand, Sent, Unreached, const
-from .values import NONE, Int, Items, Ref, Rows, Static, Text, Value, integer, kind_name
+from .ir import Local, LocalId, MessageId, Operand, PathEnded, ResourceTag, const
+from .values import NONE, Int, Items, Ref, Static, TableRows, Text, Value, integer, kind_name
 
 if TYPE_CHECKING:
     from .flow import Flow
@@ -32,73 +32,77 @@ if TYPE_CHECKING:
 _TIMER_BYTES_MAX = 32
 
 
-def _invoke(flow: Flow, name: str, words: list[Operand | Named], message: object = None, *gives: Layout) -> list[Local]:
+def _emit_call(
+    flow: Flow, name: str, words: list[Operand | ResourceTag], message: object = None, *gives: Layout
+) -> list[Local]:
     results = [Local(ty) for ty in gives]
     flow.effects += message is not None or name.startswith("random")
     position = library()["calls"].index(name)
-    flow.emit({"Ctx": {"call": position, "args": words, "message": message, "results": [Id(it) for it in results]}})
+    flow.emit(
+        {"Ctx": {"call": position, "args": words, "message": message, "results": [LocalId(it) for it in results]}}
+    )
     return results
 
 
-def _read(flow: Flow, name: str, ty: Layout, *words: Operand | Named) -> Int:
-    return numbers.as_int(flow, places.value_of(flow, _invoke(flow, name, list(words), None, ty)[0]))
+def _int_result(flow: Flow, name: str, ty: Layout, *words: Operand | ResourceTag) -> Int:
+    return numbers.as_int(flow, places.value_of(flow, _emit_call(flow, name, list(words), None, ty)[0]))
 
 
 def _message(flow: Flow, value: Value) -> tuple[RecordType, Operand]:
-    value = expressions.present(flow, value)
+    value = expressions.unwrap(flow, value)
     if not isinstance(value, Ref) or not isinstance(value.ty, RecordType) or not is_message(value.ty.cls):
         advice = (
-            f"write `{value.it.__name__}(...)`"
-            if isinstance(value, Static) and is_message(value.it)
+            f"write `{value.obj.__name__}(...)`"
+            if isinstance(value, Static) and is_message(value.obj)
             else "use a class with @rf.message"
         )
         flow.refuse(f"{kind_name(value)} cannot be sent; {advice}")
     return value.ty, places.operand_of(flow, value)
 
 
-def _send(flow: Flow, name: str, words: list[Operand | Named], value: Value) -> Value:
+def _send(flow: Flow, name: str, words: list[Operand | ResourceTag], value: Value) -> Value:
     ty, body = _message(flow, value)
     if name == "after" and size(ty) > _TIMER_BYTES_MAX:
         flow.refuse(
             f"a timer's message has at most {_TIMER_BYTES_MAX} bytes, not {size(ty)}; keep the rest in the state"
         )
-    _invoke(flow, name, words, [Sent(ty.cls), body])
+    _emit_call(flow, name, words, [MessageId(ty.cls), body])
     return NONE
 
 
-def _set(flow: Flow, value: Value) -> Operand:
+def _set_tag(flow: Flow, value: Value) -> Operand:
     if isinstance(value, Text) and value.known is not None:
         return const(U32, tag(value.known))
-    declared = declaration(value.it) if isinstance(value, Static) else None
+    declared = declaration(value.obj) if isinstance(value, Static) else None
     if declared is None or declared.kind != "actor":
         flow.refuse("a set is a class with @rf.actor, or a constant name; for several sets, write a call for each")
     return const(U32, tag(declared.name))
 
 
 def _constant(flow: Flow, value: Value, *classes: type[Any]) -> Any:
-    if not isinstance(value, Static) or not isinstance(value.it, classes):
+    if not isinstance(value, Static) or not isinstance(value.obj, classes):
         flow.refuse(f"this takes a constant of the module, made by `rf.{classes[0].__name__}(...)`")
-    return value.it
+    return value.obj
 
 
 def _tell(flow: Flow, target: Value, key: Value, message: Value, /) -> Value:
-    return _send(flow, "tell", [_set(flow, target), places.converted(flow, key, U64)], message)
+    return _send(flow, "tell", [_set_tag(flow, target), places.converted(flow, key, U64)], message)
 
 
 def _publish(flow: Flow, topic: Value, message: Value, /) -> Value:
     known = _constant(flow, topic, Topic)
-    if kind_name(message := expressions.present(flow, message)) != known.message.__name__:
+    if kind_name(message := expressions.unwrap(flow, message)) != known.message.__name__:
         flow.refuse(f"topic `{known.name}` carries {known.message.__name__}, not {kind_name(message)}")
-    return _send(flow, "publish", [Named(known)], message)
+    return _send(flow, "publish", [ResourceTag(known)], message)
 
 
 def _defer_reply(flow: Flow) -> Value:
-    key, sender_set = _invoke(flow, "defer_reply", [], None, U64, U16)
+    key, sender_set = _emit_call(flow, "defer_reply", [], None, U64, U16)
     return places.new_record(flow, calls.class_layout(flow, ReplyTo), {"key": key, "set": sender_set})
 
 
 def _reply_to(flow: Flow, address: Value, message: Value, /) -> Value:
-    if kind_name(address := expressions.present(flow, address)) != "ReplyTo":
+    if kind_name(address := expressions.unwrap(flow, address)) != "ReplyTo":
         flow.refuse(f"the address is what `ctx.defer_reply()` has returned, not {kind_name(address)}")
     words = [
         places.converted(flow, expressions.attribute(flow, address, name), ty)
@@ -110,14 +114,14 @@ def _reply_to(flow: Flow, address: Value, message: Value, /) -> Value:
 def _random_below(flow: Flow, bound: Value, /) -> Value:
     limit = numbers.as_int(flow, bound)
     drawn = integers.narrowed(
-        _read(flow, "random_below", U64, integers.fitted(flow, limit, U64)), 0, max(0, limit.hi - 1)
+        _int_result(flow, "random_below", U64, integers.checked_operand(flow, limit, U64)), 0, max(0, limit.hi - 1)
     )
     return replace(drawn, is_wide=limit.is_wide)
 
 
 def _fail(flow: Flow, code: Value, /) -> Value:
     flow.emit({"Fail": places.converted(flow, code, U16)})
-    raise Unreached
+    raise PathEnded
 
 
 def _stop(flow: Flow) -> Value:
@@ -129,13 +133,15 @@ def row_type(table: SharedTable[Any]) -> Layout:
     return layout_of(table.row, {}, {})
 
 
-def row_count(flow: Flow, rows: Rows) -> Int:
-    return replace(integers.narrowed(_read(flow, "table.len", U64, Named(rows.table)), 0, I64.hi >> 1), is_wide=False)
+def row_count(flow: Flow, rows: TableRows) -> Int:
+    return replace(
+        integers.narrowed(_int_result(flow, "table.len", U64, ResourceTag(rows.table)), 0, I64.hi >> 1), is_wide=False
+    )
 
 
-def row(flow: Flow, rows: Rows, at: Int) -> Value:
-    words: list[Operand | Named] = [Named(rows.table), integers.operand(flow, at, U64)]
-    return places.value_of(flow, _invoke(flow, "table.row", words, None, row_type(rows.table))[0], "constant")
+def row(flow: Flow, rows: TableRows, at: Int) -> Value:
+    words: list[Operand | ResourceTag] = [ResourceTag(rows.table), integers.operand(flow, at, U64)]
+    return places.value_of(flow, _emit_call(flow, "table.row", words, None, row_type(rows.table))[0], "constant")
 
 
 def _table(flow: Flow, table: Value, /) -> Value:
@@ -144,7 +150,7 @@ def _table(flow: Flow, table: Value, /) -> Value:
         row_type(known)
     except FieldError as error:
         flow.refuse(f"the rows of table `{known.name}`: {error}")
-    return Rows(known)
+    return TableRows(known)
 
 
 def _scores(flow: Flow, model: Value, features: Value, *, are_all: bool) -> Value:
@@ -156,39 +162,41 @@ def _scores(flow: Flow, model: Value, features: Value, *, are_all: bool) -> Valu
         flow.refuse(f"model `{known.name}` takes {known.width} features, not {length.hi}")
     flow.fault_if(integers.compare(flow, "Ne", length, integer(known.width)), "out_of_bounds")
     each = (numbers.as_float(flow, sequences.element(flow, features, integer(at))) for at in range(known.width))
-    array = flow.put(
+    array = flow.assign(
         Local(ListType(F32, known.width, is_fixed=True)), {"Array": [flow.op("Cast", F32, it.op) for it in each]}
     )
     gives = ListType(F32, known.outputs, is_fixed=True) if are_all else F32
     return places.value_of(
-        flow, _invoke(flow, "scores" if are_all else "score", [Named(known), array], None, gives)[0], "constant"
+        flow,
+        _emit_call(flow, "scores" if are_all else "score", [ResourceTag(known), array], None, gives)[0],
+        "constant",
     )
 
 
 _CALLS: dict[str, Callable[..., Value]] = {
     "after": lambda flow, ms, message, /: _send(flow, "after", [places.converted(flow, ms, U32)], message),
-    "broadcast": lambda flow, target, message, /: _send(flow, "broadcast", [_set(flow, target)], message),
+    "broadcast": lambda flow, target, message, /: _send(flow, "broadcast", [_set_tag(flow, target)], message),
     "defer_reply": _defer_reply,
     "fail": _fail,
-    "key": lambda flow: _read(flow, "key", U64),
-    "now": lambda flow: _read(flow, "now", U64),
+    "key": lambda flow: _int_result(flow, "key", U64),
+    "now": lambda flow: _int_result(flow, "now", U64),
     "now_ms": lambda flow: replace(
-        integers.binary(flow, "RShift", _read(flow, "now", U64), integer(16)), is_wide=False
+        integers.binary(flow, "RShift", _int_result(flow, "now", U64), integer(16)), is_wide=False
     ),
     "publish": _publish,
-    "random": lambda flow: _read(flow, "random", U64),
+    "random": lambda flow: _int_result(flow, "random", U64),
     "random_below": _random_below,
     "reply": lambda flow, message, /: _send(flow, "reply", [], message),
     "reply_to": _reply_to,
     "score": lambda flow, model, features, /: _scores(flow, model, features, are_all=False),
     "scores": lambda flow, model, features, /: _scores(flow, model, features, are_all=True),
     "sender": lambda flow: Items(
-        tuple(places.value_of(flow, it) for it in _invoke(flow, "sender", [], None, U16, U64))
+        tuple(places.value_of(flow, it) for it in _emit_call(flow, "sender", [], None, U16, U64))
     ),
     "stop": _stop,
     "table": _table,
-    "table_version": lambda flow, it, /: _read(
-        flow, "table_version", U32, Named(_constant(flow, it, SharedTable, Model))
+    "table_version": lambda flow, it, /: _int_result(
+        flow, "table_version", U32, ResourceTag(_constant(flow, it, SharedTable, Model))
     ),
     "tell": _tell,
 }

@@ -19,11 +19,11 @@ from .values import (
     TRUE,
     UNBOUND,
     Bool,
+    EnumMember,
     Int,
     Items,
     Lazy,
     Maybe,
-    Member,
     Ref,
     Root,
     Static,
@@ -61,7 +61,7 @@ def lift(flow: Flow, it: object) -> Value:
         if special := calls.special_method(type(it)):
             flow.refuse(f"compiled code does not call `{special.__qualname__}`; make it a method with a plain name")
         try:
-            return Member(const(enum_type(type(it)), it))
+            return EnumMember(const(enum_type(type(it)), it))
         except FieldError as error:
             flow.refuse(error.cause)
     if type(it) is bool:
@@ -80,25 +80,25 @@ def lift(flow: Flow, it: object) -> Value:
         return Items(tuple(lift(flow, part) for part in it), "tuple" if isinstance(it, tuple) else "frozen")
     if declaration(type(it)):
         ty = calls.class_layout(flow, type(it))
-        return Ref(Root(flow.put(Local(ty), {"Use": const(ty, it)}), "constant"), (), ty)
+        return Ref(Root(flow.assign(Local(ty), {"Use": const(ty, it)}), "constant"), (), ty)
     return Static(it)
 
 
-def entries(flow: Flow, table: dict[Any, Any]) -> list[tuple[Value, Value]]:
+def dict_entries(flow: Flow, table: dict[Any, Any]) -> list[tuple[Value, Value]]:
     if type(table) is not dict:
         flow.refuse(f"{type(table).__name__} is not supported; use a plain dict")
     return [(lift(flow, key), lift(flow, value)) for key, value in table.items()]
 
 
-def elements(flow: Flow, value: Value) -> Value:
+def as_sequence(flow: Flow, value: Value) -> Value:
     """A constant dict, set or enum as the tuple that iterating it gives."""
     is_collection = isinstance(value, Static) and (
-        type(value.it) in (dict, set, frozenset) or isinstance(value.it, enum.EnumMeta)
+        type(value.obj) in (dict, set, frozenset) or isinstance(value.obj, enum.EnumMeta)
     )
-    return lift(flow, tuple(value.it)) if is_collection and isinstance(value, Static) else value
+    return lift(flow, tuple(value.obj)) if is_collection and isinstance(value, Static) else value
 
 
-def present(flow: Flow, value: Value) -> Value:
+def unwrap(flow: Flow, value: Value) -> Value:
     """Faults where CPython would raise because the value is None."""
     if isinstance(value, Maybe):
         flow.fault_if(value.is_absent, "out_of_bounds")
@@ -106,7 +106,7 @@ def present(flow: Flow, value: Value) -> Value:
     return value
 
 
-def by_member(flow: Flow, member: Member, of: Callable[[Any], object]) -> Value:
+def map_member(flow: Flow, member: EnumMember, of: Callable[[Any], object]) -> Value:
     members = list(member.ty.cls) if member.known is None else [member.known]
     results = [lift(flow, of(it)) for it in members]
     if all(result == results[0] for result in results):
@@ -117,8 +117,8 @@ def by_member(flow: Flow, member: Member, of: Callable[[Any], object]) -> Value:
     return sequences.lookup(flow, member, cases[:-1], lambda: results[-1])
 
 
-def member_value(flow: Flow, member: Member) -> Value:
-    return by_member(flow, member, lambda it: it.value)
+def member_value(flow: Flow, member: EnumMember) -> Value:
+    return map_member(flow, member, lambda it: it.value)
 
 
 def evaluate(flow: Flow, node: ast.expr) -> Value:
@@ -141,8 +141,8 @@ def evaluate_all(
     flow: Flow, nodes: Sequence[ast.expr | None], each: Callable[[Flow, ast.expr], Value] = evaluate
 ) -> list[Value]:
     """From left to right."""
-    keys = [flow.hold(NONE if node is None else each(flow, node)) for node in nodes]
-    return [flow.take(key) for key in keys]
+    keys = [flow.pin(NONE if node is None else each(flow, node)) for node in nodes]
+    return [flow.unpin(key) for key in keys]
 
 
 def condition(flow: Flow, node: ast.expr) -> Bool:
@@ -155,8 +155,8 @@ def condition(flow: Flow, node: ast.expr) -> Bool:
                     return head
                 tail = ast.copy_location(ast.BoolOp(node.op, rest), node)
                 if isinstance(node.op, ast.And):
-                    return as_bool(flow.choose(head, lambda: condition(flow, tail), lambda: FALSE))
-                return as_bool(flow.choose(head, lambda: TRUE, lambda: condition(flow, tail)))
+                    return as_bool(flow.branch(head, lambda: condition(flow, tail), lambda: FALSE))
+                return as_bool(flow.branch(head, lambda: TRUE, lambda: condition(flow, tail)))
         return comparisons.truth(flow, evaluate(flow, node))
 
 
@@ -183,9 +183,9 @@ def _evaluate(flow: Flow, node: ast.expr) -> Value:
         case ast.List():
             return Items(tuple(evaluate_all(flow, node.elts)), "list")
         case ast.ListComp():
-            return sequences.listed(flow, sequences.generator(flow, node))
+            return sequences.to_list(flow, sequences.generator(flow, node))
         case ast.BinOp():
-            return _masked(flow, node) or binary(
+            return _masked_arithmetic(flow, node) or binary(
                 flow, type(node.op).__name__, *evaluate_all(flow, [node.left, node.right])
             )
         case ast.UnaryOp():
@@ -193,9 +193,11 @@ def _evaluate(flow: Flow, node: ast.expr) -> Value:
         case ast.BoolOp():
             return _short_circuit(flow, isinstance(node.op, ast.And), node.values)
         case ast.Compare():
-            return _chain(flow, evaluate(flow, node.left), list(zip(node.ops, node.comparators, strict=True)))
+            return _comparison_chain(
+                flow, evaluate(flow, node.left), list(zip(node.ops, node.comparators, strict=True))
+            )
         case ast.IfExp():
-            return flow.choose(
+            return flow.branch(
                 condition(flow, node.test), lambda: evaluate(flow, node.body), lambda: evaluate(flow, node.orelse)
             )
         case ast.NamedExpr():
@@ -214,7 +216,7 @@ def _variable(flow: Flow, name: str) -> Value:
     if frame := flow.frame.owner(name):
         value = flow.usable(flow.variables.get((frame.serial, name), UNBOUND), f"`{name}`")
         if isinstance(value, Maybe) and value.is_unbound:
-            flow.variables[frame.serial, name] = value = present(flow, value)
+            flow.variables[frame.serial, name] = value = unwrap(flow, value)
         return value
     try:
         return lift(flow, flow.frame.outer_value(name))
@@ -222,7 +224,7 @@ def _variable(flow: Flow, name: str) -> Value:
         flow.refuse(f"name `{name}` is not defined")
 
 
-def _is_setting(it: object, name: str) -> bool:
+def _is_data_attribute(it: object, name: str) -> bool:
     """Whether it is a plain attribute of a constant, such as a frozen dataclass."""
     return (
         name in getattr(it, "__dict__", ())
@@ -232,19 +234,19 @@ def _is_setting(it: object, name: str) -> bool:
 
 
 def attribute(flow: Flow, value: Value, name: str) -> Value:
-    match value := present(flow, value):
+    match value := unwrap(flow, value):
         case Ref(ty=RecordType() as ty) if type(ty) is RecordType and name in ty.fields:
             return places.read(flow, value, name)
         case Ref(ty=RecordType() as ty):
             owner: Any = ty.cls
-        case Member() if name in ("name", "value"):
-            return by_member(flow, value, lambda it: getattr(it, name))
-        case Member():
+        case EnumMember() if name in ("name", "value"):
+            return map_member(flow, value, lambda it: getattr(it, name))
+        case EnumMember():
             owner = value.ty.cls
-        case Static(it=ModuleType() | type()) if hasattr(value.it, name):
-            return lift(flow, getattr(value.it, name))
-        case Static() if value != CTX and _is_setting(value.it, name):
-            return lift(flow, getattr(value.it, name))
+        case Static(obj=ModuleType() | type()) if hasattr(value.obj, name):
+            return lift(flow, getattr(value.obj, name))
+        case Static() if value != CTX and _is_data_attribute(value.obj, name):
+            return lift(flow, getattr(value.obj, name))
         case _:
             advice = f"; write `ctx.{name}()`" if value == CTX else ""
             flow.refuse(f"{kind_name(value)} has no attribute `{name}` that a handler can read{advice}")
@@ -258,12 +260,12 @@ def attribute(flow: Flow, value: Value, name: str) -> Value:
 
 
 def binary(flow: Flow, name: str, a: Value, b: Value) -> Value:
-    a, b = present(flow, a), present(flow, b)
+    a, b = unwrap(flow, a), unwrap(flow, b)
     if numbers.is_number(a) and numbers.is_number(b) and name != "MatMult":
         return numbers.binary(flow, name, a, b)
     match name, a, b:
         case "Add", Text(), Text():
-            return Text(places.joined_text(flow, TextType(min(a.capacity + b.capacity, CAPACITY_MAX)), a, b))
+            return Text(places.concatenated_text(flow, TextType(min(a.capacity + b.capacity, CAPACITY_MAX)), a, b))
         case "Add", Items(), Items() if kind_name(a) == kind_name(b):
             return Items(a.parts + b.parts, "tuple" if a.kind == "tuple" else "list")
         case "Add", _, _ if kind_name(a) == kind_name(b) == "list":
@@ -273,7 +275,7 @@ def binary(flow: Flow, name: str, a: Value, b: Value) -> Value:
         ):
             # The same inner list or record would stand several times.
             for ref in refs(items):
-                ref.root.made = None
+                ref.root.initializer = None
             return Items(tuple(map(places.frozen, items.parts)) * times, "tuple" if items.kind == "tuple" else "list")
     advice = "; a list is repeated a constant number of times" if "list" in (kind_name(a), kind_name(b)) else ""
     flow.refuse(f"`{numbers.SYMBOLS[name]}` is not supported for {kind_name(a)} and {kind_name(b)}{advice}")
@@ -285,7 +287,11 @@ def _unary(flow: Flow, node: ast.UnaryOp) -> Value:
     value = numbers.number(flow, evaluate(flow, node.operand))
     if isinstance(node.op, ast.Invert):
         return integers.binary(flow, "Sub", integer(-1, is_literal=True), numbers.as_int(flow, value))
-    return numbers.split(flow, value, lambda it: numbers.negative(flow, it)) if isinstance(node.op, ast.USub) else value
+    return (
+        numbers.for_each_type(flow, value, lambda it: numbers.negative(flow, it))
+        if isinstance(node.op, ast.USub)
+        else value
+    )
 
 
 def _short_circuit(flow: Flow, is_and: bool, nodes: list[ast.expr]) -> Value:
@@ -294,21 +300,21 @@ def _short_circuit(flow: Flow, is_and: bool, nodes: list[ast.expr]) -> Value:
         return first
     is_true = comparisons.truth(flow, first)
     if is_and:
-        return flow.choose(is_true, lambda: _short_circuit(flow, is_and, nodes[1:]), lambda: first)
+        return flow.branch(is_true, lambda: _short_circuit(flow, is_and, nodes[1:]), lambda: first)
     kept = first.value if isinstance(first, Maybe) else first
-    return flow.choose(is_true, lambda: kept, lambda: _short_circuit(flow, is_and, nodes[1:]))
+    return flow.branch(is_true, lambda: kept, lambda: _short_circuit(flow, is_and, nodes[1:]))
 
 
-def _chain(flow: Flow, left: Value, links: list[tuple[ast.cmpop, ast.expr]]) -> Value:
-    (op, node), key = links[0], flow.hold(left)
+def _comparison_chain(flow: Flow, left: Value, links: list[tuple[ast.cmpop, ast.expr]]) -> Value:
+    (op, node), key = links[0], flow.pin(left)
     if isinstance(op, ast.In | ast.NotIn) and isinstance(node, ast.Set) and len(links) == 1:
         node = ast.copy_location(ast.Tuple(node.elts, ast.Load()), node)
     right = evaluate(flow, node)
-    holds = comparisons.compare(flow, type(op).__name__, flow.take(key), right)
-    return flow.choose(holds, lambda: _chain(flow, right, links[1:]), lambda: FALSE) if links[1:] else holds
+    holds = comparisons.compare(flow, type(op).__name__, flow.unpin(key), right)
+    return flow.branch(holds, lambda: _comparison_chain(flow, right, links[1:]), lambda: FALSE) if links[1:] else holds
 
 
-def _masked(flow: Flow, node: ast.BinOp) -> Value | None:
+def _masked_arithmetic(flow: Flow, node: ast.BinOp) -> Value | None:
     """`(h * 31 + x) & MASK` needs only the lower 64 bits of what is masked, so that does not overflow."""
     if (
         isinstance(node.op, ast.BitAnd)
@@ -324,14 +330,14 @@ def _masked(flow: Flow, node: ast.BinOp) -> Value | None:
     if any(isinstance(it, ast.NamedExpr) for it in ast.walk(node.left)):
         return None
     found: list[Value] = []
-    flow.try_out(lambda: found.append(evaluate(flow, node.right)))
+    flow.dry_run(lambda: found.append(evaluate(flow, node.right)))
     if not found or not isinstance(found[0], Int) or found[0].known is None:
         return None
     mask = found[0].known - isinstance(node.op, ast.Mod)
     if not 0 <= mask <= U64.hi or isinstance(node.op, ast.Mod) and (mask + 1).bit_count() != 1:
         return None
     found.clear()
-    flow.try_out(lambda: found.append(_lower_bits(flow, node.left)))
+    flow.dry_run(lambda: found.append(_lower_bits(flow, node.left)))
     if not found or not isinstance(found[0], Int):
         return None
     bits = numbers.as_int(flow, _lower_bits(flow, node.left))
@@ -354,4 +360,4 @@ def _lower_bits(flow: Flow, node: ast.expr) -> Value:
     a, b = _lower_bits(flow, node.left), _lower_bits(flow, node.right)
     if not isinstance(a, Bool) or not isinstance(b, Bool):
         a, b = (numbers.number(flow, it) if numbers.is_number(it) else it for it in (a, b))
-    return integers.wrapped(flow, name, a, b) if isinstance(a, Int) and isinstance(b, Int) else NONE
+    return integers.wrapping_binary(flow, name, a, b) if isinstance(a, Int) and isinstance(b, Int) else NONE

@@ -13,7 +13,7 @@ from .._layouts import BOOL, U8, Layout
 from .._sources import Source
 from . import joins
 from .frames import Frame, Node, Position, refusal
-from .ir import Block, Fault, Local, Operand, Stmt, Unreached, arith, const, whole
+from .ir import Block, Fault, Local, Operand, PathEnded, Stmt, arith, const, place_of
 from .values import NONE, UNBOUND, Bool, Unusable, Value, boolean
 
 # A frame's serial number and a name. Values that the compiler holds have a number of their own.
@@ -43,7 +43,7 @@ class _Edge:
 
 
 @dataclass
-class Findings:
+class ClassFacts:
     """What all handlers of a class have in common. `lines` has the ranges of source that they use."""
 
     # The variables around the class.
@@ -56,13 +56,13 @@ class Findings:
 
 
 class Flow:
-    def __init__(self, findings: Findings, site: tuple[Source, int]) -> None:
-        self.findings, self._site = findings, site
+    def __init__(self, facts: ClassFacts, site: tuple[Source, int]) -> None:
+        self.facts, self._site = facts, site
         self.block = Block()
         self.variables: Variables = {}
         self.frames: list[Frame] = []
         # The most iterations of each loop that is open.
-        self.trips: list[int] = []
+        self.trip_counts: list[int] = []
         self.serials = itertools.count()
         self._edges: list[_Edge] = []
         # Counts the changes, sends and draws that were compiled.
@@ -89,7 +89,7 @@ class Flow:
             raise error
         # It holds only if the last pass over the loop repeats it. A variable may be None or unassigned in the first.
         self._refusals.append(error)
-        raise Unreached
+        raise PathEnded
 
     @contextmanager
     def at(self, node: Node) -> Iterator[None]:
@@ -108,19 +108,19 @@ class Flow:
         finally:
             self.frames.pop()
 
-    def forget(self, serial: int) -> None:
+    def end_scope(self, serial: int) -> None:
         self.variables = {key: value for key, value in self.variables.items() if key[0] != serial}
 
     def type_key(self, ty: Layout) -> Key:
         return self._type_keys.setdefault(ty, (-2, str(len(self._type_keys))))
 
-    def hold(self, value: Value) -> Key:
+    def pin(self, value: Value) -> Key:
         """Keeps a value among the variables, where it follows what happens to its memory, until `take`."""
         key = (next(self.serials), "")
         self.variables[key] = value
         return key
 
-    def take(self, key: Key) -> Value:
+    def unpin(self, key: Key) -> Value:
         return self.usable(self.variables.pop(key))
 
     def usable(self, value: Value, name: str = "this value") -> Value:
@@ -132,12 +132,12 @@ class Flow:
         frame = next((frame for frame in reversed(self.frames) if not frame.is_prelude), None)
         self.block.items.append(Stmt((frame.source, frame.node.lineno) if frame else self._site, kind))
 
-    def put(self, local: Local, value: object) -> Local:
-        self.emit({"Set": {"to": whole(local), "value": value}})
+    def assign(self, local: Local, value: object) -> Local:
+        self.emit({"Set": {"to": place_of(local), "value": value}})
         return local
 
     def op(self, op: object, ty: Layout, *operands: Operand) -> Local:
-        return self.put(Local(ty), {"Op": [op, list(operands)]})
+        return self.assign(Local(ty), {"Op": [op, list(operands)]})
 
     def negation(self, value: Bool) -> Bool:
         return Bool(self.op("Not", BOOL, value.op)) if value.known is None else boolean(not value.known)
@@ -148,10 +148,10 @@ class Flow:
                 arith("Sub" if fault == "overflow" else "Div"), U8, *(const(U8, it) for it in (0, fault == "overflow"))
             )
         self.emit("Unreachable")
-        raise Unreached
+        raise PathEnded
 
     def fault_if(self, condition: Bool, fault: Fault) -> None:
-        self.choose(condition, lambda: self.fault(fault), lambda: NONE)
+        self.branch(condition, lambda: self.fault(fault), lambda: NONE)
 
     @contextmanager
     def _into(self, block: Block) -> Iterator[None]:
@@ -161,57 +161,57 @@ class Flow:
         finally:
             self.block = before
 
-    def _arrive(self, label: Label, value: Value) -> None:
+    def _add_edge(self, label: Label, value: Value) -> None:
         variables = {key: it for key, it in self.variables.items() if key[0] < label.serial}
         self._edges.append(_Edge(label, self.block, Block(), {**variables, _RESULT: value}))
         self.block.items.append(self._edges[-1].copies)
 
     def leave(self, label: Label, value: Value = NONE) -> NoReturn:
-        self._arrive(label, value)
+        self._add_edge(label, value)
         self.emit({"Leave": label.block})
-        raise Unreached
+        raise PathEnded
 
-    def _meet(self, label: Label) -> Value:
+    def _merge(self, label: Label) -> Value:
         edges = [edge for edge in self._edges if edge.label is label]
         self._edges = [edge for edge in self._edges if edge.label is not label]
         if not edges:
-            raise Unreached
+            raise PathEnded
         merged, templates = dict(edges[0].variables), Variables()
         keys = {key: None for edge in edges for key in edge.variables}
         differing = [key for key in keys if any(it.variables.get(key) is not merged.get(key) for it in edges)]
-        moves = joins.movable(edge.variables for edge in edges) if differing else set()
+        movable = joins.movable_roots(edge.variables for edge in edges) if differing else set()
         for key in differing:
             templates[key] = edges[0].variables.get(key, UNBOUND)
             for edge in edges[1:]:
-                templates[key] = joins.join(templates[key], edge.variables.get(key, UNBOUND), moves)
+                templates[key] = joins.join(templates[key], edge.variables.get(key, UNBOUND), movable)
             merged[key] = joins.instantiate(templates[key])
         for edge in edges:
             with self._into(edge.copies):
-                for local, operand in self._copies(templates, merged, edge.variables):
-                    self.put(local, {"Use": operand})
+                for local, operand in self._phi_copies(templates, merged, edge.variables):
+                    self.assign(local, {"Use": operand})
         self.variables = merged
         return self.usable(merged.pop(_RESULT))
 
-    def _copies(self, templates: Variables, targets: Variables, values: Variables) -> list[tuple[Local, Operand]]:
-        each = (joins.assign(self, it, targets[key], values.get(key, UNBOUND)) for key, it in templates.items())
+    def _phi_copies(self, templates: Variables, targets: Variables, values: Variables) -> list[tuple[Local, Operand]]:
+        each = (joins.phi_copies(self, it, targets[key], values.get(key, UNBOUND)) for key, it in templates.items())
         return [(local, operand) for copies in each for local, operand in copies if local is not operand]
 
-    def choose(self, condition: Bool, then: Callable[[], Value], otherwise: Callable[[], Value]) -> Value:
+    def branch(self, condition: Bool, then: Callable[[], Value], otherwise: Callable[[], Value]) -> Value:
         if condition.known is not None:
             return then() if condition.known else otherwise()
         label, before, blocks = Label(next(self.serials)), self.variables, (Block(), Block())
         self.emit({"If": {"cond": condition.op, "then": blocks[0], "otherwise": blocks[1]}})
-        for block, branch in zip(blocks, (then, otherwise), strict=True):
+        for block, arm in zip(blocks, (then, otherwise), strict=True):
             self.variables = dict(before)
-            with self._into(block), suppress(Unreached):
-                self._arrive(label, branch())
-        return self._meet(label)
+            with self._into(block), suppress(PathEnded):
+                self._add_edge(label, arm())
+        return self._merge(label)
 
     def labelled(self, body: Callable[[Label], Value]) -> Value:
         """Compiles a block that `leave` can end. Its value is that of `body`, or what `leave` was given."""
         label, jumps = Label(next(self.serials)), 0
-        with self._into(label.block), suppress(Unreached):
-            self._arrive(label, body(label))
+        with self._into(label.block), suppress(PathEnded):
+            self._add_edge(label, body(label))
             jumps = -1
         edges = [edge for edge in self._edges if edge.label is label]
         jumps += len(edges)
@@ -219,14 +219,14 @@ class Flow:
             label.block.items.pop()
         elif jumps:
             self.emit({"Block": label.block})
-            return self._meet(label)
+            return self._merge(label)
         self.block.items.append(label.block)
-        return self._meet(label)
+        return self._merge(label)
 
-    def try_out(self, body: Callable[[], object]) -> None:
+    def dry_run(self, body: Callable[[], object]) -> None:
         """Compiles something only to learn from it."""
         variables, edges = dict(self.variables), list(self._edges)
-        with self._into(Block()), suppress(Unreached):
+        with self._into(Block()), suppress(PathEnded):
             body()
         self.variables, self._edges = variables, edges
 
@@ -234,13 +234,13 @@ class Flow:
         """Compiles both again until the variables at the end of the body fit those at the head."""
         self._loops += 1
         try:
-            self._loop(head, body)
+            self._compile_to_fixed_point(head, body)
         finally:
             self._loops -= 1
             if self._refusals and not self._loops:
                 raise self._refusals[0] from None
 
-    def _loop(self, head: Callable[[], Bool], body: Callable[[], object]) -> None:
+    def _compile_to_fixed_point(self, head: Callable[[], Bool], body: Callable[[], object]) -> None:
         entry, edges, templates = self.variables, list(self._edges), Variables()
         refusals = list(self._refusals)
         for passes in itertools.count():
@@ -252,18 +252,18 @@ class Flow:
             start = entry | {key: joins.instantiate(it) for key, it in templates.items()}
             self.variables, before, head_block, body_block = dict(start), Block(), Block(), Block()
             with self._into(before):
-                for local, operand in self._copies(templates, start, entry):
-                    self.put(local, {"Use": operand})
+                for local, operand in self._phi_copies(templates, start, entry):
+                    self.assign(local, {"Use": operand})
             condition = end = None
-            with self._into(head_block), suppress(Unreached):
+            with self._into(head_block), suppress(PathEnded):
                 condition = head()
             if condition is None or condition.known is False:
                 self.block.items += [before, head_block]
                 if condition is None:
-                    raise Unreached
+                    raise PathEnded
                 return
             after, serial = dict(self.variables), next(self.serials)
-            with self._into(body_block), suppress(Unreached):
+            with self._into(body_block), suppress(PathEnded):
                 body()
                 end = {key: it for key, it in self.variables.items() if key[0] < serial}
             if end is None or not self._widen(templates, entry, start, end):
@@ -271,20 +271,20 @@ class Flow:
         assert condition is not None
         with self._into(body_block):
             # All are read before any is written.
-            copies = self._copies(templates, start, end) if end is not None else []
-            for local, read in [(local, self.put(Local(local.ty), {"Use": operand})) for local, operand in copies]:
-                self.put(local, {"Use": read})
+            copies = self._phi_copies(templates, start, end) if end is not None else []
+            for local, read in [(local, self.assign(Local(local.ty), {"Use": operand})) for local, operand in copies]:
+                self.assign(local, {"Use": read})
         self.block.items.append(before)
         self.emit({"Loop": {"head": head_block, "cond": None if condition.known else condition.op, "body": body_block}})
         self.variables = after
         if condition.known:
-            raise Unreached
+            raise PathEnded
 
     @staticmethod
     def _widen(templates: Variables, entry: Variables, start: Variables, end: Variables) -> bool:
         """Returns whether a template has changed."""
-        moves, before = joins.movable([entry, end]), dict(templates)
+        movable, before = joins.movable_roots([entry, end]), dict(templates)
         for key, value in end.items():
             if value != start.get(key):
-                templates[key] = joins.join(templates.get(key, entry.get(key, UNBOUND)), value, moves, widens=True)
+                templates[key] = joins.join(templates.get(key, entry.get(key, UNBOUND)), value, movable, widen=True)
         return templates != before

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from .._layouts import BOOL, I64, U32, U64, IntType, Layout
 from .ir import Operand, arith, const
-from .values import Bool, Int, boolean, holder, integer, limits
+from .values import Bool, Int, boolean, integer, limits, machine_type
 
 if TYPE_CHECKING:
     from .flow import Flow
@@ -50,24 +50,24 @@ def narrowed(value: Int, lo: int, hi: int) -> Int:
     return Int(value.op if lo < hi else None, min(lo, hi), hi, value.is_wide)
 
 
-def _within(flow: Flow, value: Int, lo: int, hi: int) -> Int:
+def _range_checked(flow: Flow, value: Int, lo: int, hi: int) -> Int:
     flow.fault_if(compare(flow, "Lt", value, integer(lo)), "overflow")
     flow.fault_if(compare(flow, "Gt", value, integer(hi)), "overflow")
     return narrowed(value, lo, hi)
 
 
-def fitted(flow: Flow, value: Int, ty: IntType) -> Operand:
+def checked_operand(flow: Flow, value: Int, ty: IntType) -> Operand:
     """Faults if it does not fit."""
-    return operand(flow, _within(flow, value, ty.lo, ty.hi), ty)
+    return operand(flow, _range_checked(flow, value, ty.lo, ty.hi), ty)
 
 
-def result(flow: Flow, op: Operand, lo: int, hi: int, is_wide: bool) -> Int:
+def checked_result(flow: Flow, op: Operand, lo: int, hi: int, is_wide: bool) -> Int:
     """The value of a local that holds an exact result between these bounds, unless that overflows."""
     assert isinstance(op.ty, IntType)
     least, most = limits(is_wide)
     if lo > most or hi < least:
         flow.fault("overflow")
-    return _within(flow, narrowed(Int(op, lo, hi, is_wide), op.ty.lo, op.ty.hi), least, most)
+    return _range_checked(flow, narrowed(Int(op, lo, hi, is_wide), op.ty.lo, op.ty.hi), least, most)
 
 
 def compare(flow: Flow, name: str, a: Int, b: Int) -> Bool:
@@ -75,26 +75,26 @@ def compare(flow: Flow, name: str, a: Int, b: Int) -> Bool:
     is_open = name in ("Eq", "Ne") and a.lo <= b.hi and b.lo <= a.hi and (a.known is None or b.known is None)
     if len(ends) == 1 and not is_open:
         return boolean(ends.pop())
-    ty = holder(min(a.lo, b.lo), max(a.hi, b.hi))
+    ty = machine_type(min(a.lo, b.lo), max(a.hi, b.hi))
     return Bool(flow.op(name, BOOL, operand(flow, a, ty), operand(flow, b, ty)))
 
 
-def of_bool(flow: Flow, value: Bool) -> Int:
+def from_bool(flow: Flow, value: Bool) -> Int:
     return Int(flow.op("Cast", I64, value.op), 0, 1) if value.known is None else integer(int(value.known))
 
 
-def extreme(flow: Flow, name: str, a: Int, b: Int) -> Int:
+def min_max(flow: Flow, name: str, a: Int, b: Int) -> Int:
     """`name` is Min or Max."""
     pick = min if name == "Min" else max
     if a.hi <= b.lo or b.hi <= a.lo:
         return pick(a, b, key=lambda it: it.lo + it.hi)
-    ty = holder(min(a.lo, b.lo), max(a.hi, b.hi))
+    ty = machine_type(min(a.lo, b.lo), max(a.hi, b.hi))
     op = flow.op(name, ty, operand(flow, a, ty), operand(flow, b, ty))
-    return result(flow, op, pick(a.lo, b.lo), pick(a.hi, b.hi), a.is_wide or b.is_wide)
+    return checked_result(flow, op, pick(a.lo, b.lo), pick(a.hi, b.hi), a.is_wide or b.is_wide)
 
 
 def clamped(flow: Flow, value: Int, lo: Int, hi: Int) -> Int:
-    return replace(extreme(flow, "Min", extreme(flow, "Max", value, lo), hi), is_wide=False)
+    return replace(min_max(flow, "Min", min_max(flow, "Max", value, lo), hi), is_wide=False)
 
 
 def binary(flow: Flow, name: str, a: Int, b: Int) -> Int:
@@ -110,13 +110,13 @@ def binary(flow: Flow, name: str, a: Int, b: Int) -> Int:
         folded = _FOLDS[name](a.known, b.known)
         if a.is_literal and b.is_literal:
             return integer(folded, is_literal=True)
-        return _within(flow, Int(None, folded, folded, is_wide), *limits(is_wide))
+        return _range_checked(flow, Int(None, folded, folded, is_wide), *limits(is_wide))
     if name == "Mod" and b.known is not None and 0 < b.known <= 1 << 64 and b.known.bit_count() == 1:
         name, b = "BitAnd", integer(b.known - 1)
     for it in (a, b):
         check_size(flow, it)
     if name in ("Add", "Sub", "Mult"):
-        return _ring(flow, name, a, b, is_wide)
+        return _add_sub_mul(flow, name, a, b, is_wide)
     if name in ("FloorDiv", "Mod"):
         return _divided(flow, name, a, b, is_wide)
     if name == "Pow":
@@ -132,17 +132,19 @@ def check_size(flow: Flow, value: Int) -> None:
 def _type_for(lo: int, hi: int, is_wide: bool, *operands: Int) -> IntType:
     """A type for the operands and for each result that does not overflow."""
     least, most = limits(is_wide)
-    return holder(min(max(lo, least), *(it.lo for it in operands)), max(min(hi, most), *(it.hi for it in operands)))
+    return machine_type(
+        min(max(lo, least), *(it.lo for it in operands)), max(min(hi, most), *(it.hi for it in operands))
+    )
 
 
-def _ring(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
+def _add_sub_mul(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
     if b.known == (name == "Mult") or name != "Sub" and a.known == (name == "Mult"):
         return replace(b if a.known is not None else a, is_wide=is_wide)
     ends = [_FOLDS[name](x, y) for x in (a.lo, a.hi) for y in (b.lo, b.hi)]
     lo, hi = min(ends), max(ends)
     ty = _type_for(lo, hi, is_wide, a, b)
     op = arith(name[:3], is_checked=not ty.holds(lo, hi))
-    return result(flow, flow.op(op, ty, operand(flow, a, ty), operand(flow, b, ty)), lo, hi, is_wide)
+    return checked_result(flow, flow.op(op, ty, operand(flow, a, ty), operand(flow, b, ty)), lo, hi, is_wide)
 
 
 def _divided(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
@@ -164,7 +166,7 @@ def _divided(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
         return flow.op("Cast", ty, flow.op(op, BOOL, left, const(ty, right)))
 
     if is_unsigned:
-        return result(flow, flow.op(arith("Rem" if name == "Mod" else "Div"), ty, x, y), lo, hi, is_wide)
+        return checked_result(flow, flow.op(arith("Rem" if name == "Mod" else "Div"), ty, x, y), lo, hi, is_wide)
     if name == "Mod" and a.lo == ty.lo and b.lo <= -1 <= b.hi:
         # The least integer modulo -1 is 0, as it is modulo 1, but the instruction would overflow.
         y = wrapping("Add", y, wrapping("Mul", flag("Eq", y, -1), const(ty, 2)))
@@ -175,27 +177,27 @@ def _divided(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
     exact = (
         wrapping("Add", rest, wrapping("Mul", is_above, y)) if name == "Mod" else wrapping("Sub", quotient, is_above)
     )
-    return result(flow, exact, lo, hi, is_wide)
+    return checked_result(flow, exact, lo, hi, is_wide)
 
 
 def _bitwise(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
     span = 1 << max((end if end >= 0 else ~end).bit_length() for it in (a, b) for end in (it.lo, it.hi))
     lo, hi = 0 if a.lo >= 0 and b.lo >= 0 else -span, span - 1
-    ty = holder(min(a.lo, b.lo), max(a.hi, b.hi))
+    ty = machine_type(min(a.lo, b.lo), max(a.hi, b.hi))
     if name == "BitAnd" and (masks := [it.hi for it in (a, b) if it.lo >= 0]):
-        lo, hi, ty = 0, min(masks), holder(0, min(masks))
-    return result(flow, flow.op(name[3:], ty, operand(flow, a, ty), operand(flow, b, ty)), lo, hi, is_wide)
+        lo, hi, ty = 0, min(masks), machine_type(0, min(masks))
+    return checked_result(flow, flow.op(name[3:], ty, operand(flow, a, ty), operand(flow, b, ty)), lo, hi, is_wide)
 
 
 def _shifted(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
-    by = extreme(flow, "Min", b, integer(64))
+    by = min_max(flow, "Min", b, integer(64))
     ends = [_FOLDS[name](x, y) for x in (a.lo, a.hi) for y in (by.lo, by.hi)]
     lo, hi = min(ends), max(ends)
     ty = _type_for(lo, hi, is_wide, a)
     x = operand(flow, a, ty)
     # In two steps, because an instruction shifts by less than the width.
-    first = extreme(flow, "Min", by, integer(63))
-    steps = [operand(flow, it, U32) for it in (first, of_bool(flow, compare(flow, "Eq", by, integer(64)))) if it.hi]
+    first = min_max(flow, "Min", by, integer(63))
+    steps = [operand(flow, it, U32) for it in (first, from_bool(flow, compare(flow, "Eq", by, integer(64)))) if it.hi]
 
     def shift(op: str, value: Operand) -> Operand:
         for step in steps:
@@ -205,7 +207,7 @@ def _shifted(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
     shifted = shift("Shl" if name == "LShift" else "Shr", x)
     if not ty.holds(lo, hi):
         flow.fault_if(Bool(flow.op("Ne", BOOL, shift("Shr", shifted), x)), "overflow")
-    return result(flow, shifted, lo, hi, is_wide)
+    return checked_result(flow, shifted, lo, hi, is_wide)
 
 
 def _power(flow: Flow, a: Int, b: Int, is_wide: bool) -> Int:
@@ -213,11 +215,13 @@ def _power(flow: Flow, a: Int, b: Int, is_wide: bool) -> Int:
         return narrowed(binary(flow, "Mult", a, a), 0, U64.hi) if b.known == 2 else a if b.known else ONE
     if b.hi > 129:
         # Only the bases 0, 1 and -1 have such a power, and they need only the exponent's lowest bit.
-        b = extreme(flow, "Min", b, binary(flow, "Add", integer(128), binary(flow, "BitAnd", b, ONE)))
+        b = min_max(flow, "Min", b, binary(flow, "Add", integer(128), binary(flow, "BitAnd", b, ONE)))
     most = max(1, -a.lo, a.hi) ** b.hi
     lo = 0 if a.lo >= 0 else -most
     ty = _type_for(lo, most, is_wide, a)
-    return result(flow, flow.op(arith("Pow"), ty, operand(flow, a, ty), operand(flow, b, U32)), lo, most, is_wide)
+    return checked_result(
+        flow, flow.op(arith("Pow"), ty, operand(flow, a, ty), operand(flow, b, U32)), lo, most, is_wide
+    )
 
 
 def absolute(flow: Flow, a: Int) -> Int:
@@ -227,10 +231,10 @@ def absolute(flow: Flow, a: Int) -> Int:
         return a
     most = max(-a.lo, a.hi)
     ty = _type_for(0, most, a.is_wide, a)
-    return result(flow, flow.op(arith("Abs"), ty, operand(flow, a, ty)), max(0, -a.hi), most, a.is_wide)
+    return checked_result(flow, flow.op(arith("Abs"), ty, operand(flow, a, ty)), max(0, -a.hi), most, a.is_wide)
 
 
-def wrapped(flow: Flow, name: str, a: Int, b: Int) -> Int:
+def wrapping_binary(flow: Flow, name: str, a: Int, b: Int) -> Int:
     """The lower 64 bits of a sum, difference, product or shift that will be masked."""
     is_wide = a.is_wide or b.is_wide or name == "LShift"
     if a.known is not None and b.known is not None:

@@ -12,7 +12,7 @@ from .._sources import Source
 Fault: TypeAlias = Literal["overflow", "divide_by_zero", "out_of_bounds"]
 
 
-class Unreached(Exception):
+class PathEnded(Exception):
     """The path that is being compiled has ended."""
 
 
@@ -40,28 +40,28 @@ def zeroes(ty: Layout) -> Const:
 
 
 @dataclass(frozen=True)
-class Id:
+class LocalId:
     """A local where a program has its bare number."""
 
     local: Local
 
 
 @dataclass(frozen=True)
-class Sent:
+class MessageId:
     """The position of a message."""
 
     cls: type
 
 
 @dataclass(frozen=True)
-class Named:
+class ResourceTag:
     """The tag of a topic, table or model, which the package must declare."""
 
-    it: Topic[Any] | SharedTable[Any] | Model
+    obj: Topic[Any] | SharedTable[Any] | Model
 
 
 @dataclass(frozen=True)
-class Library:
+class LibraryFunction:
     """The position of a function of `src/library.rs`, or of a method of this summary."""
 
     name: str
@@ -81,8 +81,8 @@ class Block:
     items: list[Stmt | Block] = field(default_factory=list)
 
 
-def whole(local: Local) -> dict[str, object]:
-    return {"root": Id(local), "steps": []}
+def place_of(local: Local) -> dict[str, object]:
+    return {"root": LocalId(local), "steps": []}
 
 
 def arith(name: str, *, is_checked: bool = True) -> dict[str, object]:

@@ -19,25 +19,25 @@ from .values import (
     NONE,
     TRUE,
     UNBOUND,
+    Alias,
     Bool,
+    EnumMember,
     Float,
     Int,
+    IntOrFloat,
     Items,
     Lazy,
     Maybe,
-    Member,
-    Mixed,
     Ref,
     Root,
     Scalar,
-    Share,
     Text,
     Unusable,
     Value,
-    holder,
     is_plain_enum,
     kind_name,
     limits,
+    machine_type,
     refs,
 )
 
@@ -45,28 +45,28 @@ if TYPE_CHECKING:
     from .flow import Flow, Variables
 
 
-class _OpenLocal(Local):
+class _Phi(Local):
     """Stands for a local that `instantiate` will make."""
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, _OpenLocal) and self.ty == other.ty
+        return isinstance(other, _Phi) and self.ty == other.ty
 
     def __hash__(self) -> int:
         return hash(self.ty)
 
 
-_COPY = Root(Local(BOOL), "local")
-_FLAG = Bool(_OpenLocal(BOOL))
+_PHI_ROOT = Root(Local(BOOL), "local")
+_PHI_FLAG = Bool(_Phi(BOOL))
 
 
-def movable(paths: Iterable[Variables]) -> set[Root]:
+def movable_roots(paths: Iterable[Variables]) -> set[Root]:
     """The local roots that have one name on each of these paths, so that a copy can take their place."""
     counts = [Counter(ref.root for value in variables.values() for ref in refs(value)) for variables in paths]
-    roots = {root for count in counts for root in count if root.kind == "local" and not root.is_taken}
-    return {root for root in roots if all(count[root] <= 1 for count in counts)} | {_COPY}
+    roots = {root for count in counts for root in count if root.kind == "local" and not root.is_popped}
+    return {root for root in roots if all(count[root] <= 1 for count in counts)} | {_PHI_ROOT}
 
 
-def join(a: Value, b: Value, moves: set[Root], *, widens: bool = False) -> Value:
+def join(a: Value, b: Value, movable: set[Root], *, widen: bool = False) -> Value:
     """With `widens`, a range that has grown beyond that of `a` grows to its limit, so that a loop's passes end."""
     if a == b:
         return a
@@ -79,33 +79,35 @@ def join(a: Value, b: Value, moves: set[Root], *, widens: bool = False) -> Value
         is_unbound = absent == UNBOUND
         if any(it == absent or isinstance(it, Maybe) and it.is_unbound == is_unbound for it in (a, b)):
             a, b = (it.value if isinstance(it, Maybe) and it.is_unbound == is_unbound else it for it in (a, b))
-            inner = _opened(b if a == absent else a, moves) if absent in (a, b) else join(a, b, moves, widens=widens)
-            return inner if isinstance(inner, Unusable) else Maybe(_FLAG, inner, is_unbound)
-    joined = _join_present(a, b, moves, widens)
+            inner = (
+                _one_sided(b if a == absent else a, movable) if absent in (a, b) else join(a, b, movable, widen=widen)
+            )
+            return inner if isinstance(inner, Unusable) else Maybe(_PHI_FLAG, inner, is_unbound)
+    joined = _join_defined(a, b, movable, widen)
     if not joined and kind_name(a) == kind_name(b):
         return Unusable(f"is a {kind_name(a)} of another length or type on each path; give it one type")
     return joined or Unusable(f"is {kind_name(a)} on one path and {kind_name(b)} on another; give it one type")
 
 
-def _opened(value: Value, moves: set[Root]) -> Value:
+def _one_sided(value: Value, movable: set[Root]) -> Value:
     """The template of a value that one path lacks, and so has not computed."""
     match value:
         case Int() if value.op is not None:
-            return replace(value, op=_OpenLocal(holder(value.lo, value.hi)))
+            return replace(value, op=_Phi(machine_type(value.lo, value.hi)))
         case Scalar() if isinstance(value.op, Local):
-            return replace(value, op=_OpenLocal(value.op.ty))
-        case Mixed():
-            return Mixed(_FLAG, _int(_opened(value.as_int, moves)), Float(_OpenLocal(F64)))
+            return replace(value, op=_Phi(value.op.ty))
+        case IntOrFloat():
+            return IntOrFloat(_PHI_FLAG, _int(_one_sided(value.as_int, movable)), Float(_Phi(F64)))
         case Maybe():
-            return Maybe(_FLAG, _opened(value.value, moves), value.is_unbound)
+            return Maybe(_PHI_FLAG, _one_sided(value.value, movable), value.is_unbound)
         case Items() | Lazy():
-            return replace(value, parts=tuple(_opened(part, moves) for part in value.parts))
+            return replace(value, parts=tuple(_one_sided(part, movable) for part in value.parts))
         case Ref() if value.root.kind in ("state", "message"):
             return replace(
-                value, steps=tuple(it if isinstance(it, str) else _int(_opened(it, moves)) for it in value.steps)
+                value, steps=tuple(it if isinstance(it, str) else _int(_one_sided(it, movable)) for it in value.steps)
             )
         case Ref():
-            return Ref(_COPY, (), value.ty, _shares_of_copy(value, moves))
+            return Ref(_PHI_ROOT, (), value.ty, _aliases_of_copy(value, movable))
     return value
 
 
@@ -116,73 +118,75 @@ def _int(value: Value) -> Int:
 
 def _int_part(value: Value) -> Int | None:
     match value:
-        case Mixed():
+        case IntOrFloat():
             return value.as_int
         case Bool():
             return Int(value.op, 0, 1)
-        case Member() if issubclass(value.ty.cls, int) and not is_plain_enum(value):
+        case EnumMember() if issubclass(value.ty.cls, int) and not is_plain_enum(value):
             values = [member.value for member in value.ty.cls]
             return Int(value.op, min(values), max(values))
     return value if isinstance(value, Int) else None
 
 
-def _join_ints(a: Int, b: Int, widens: bool) -> Int:
+def _join_ints(a: Int, b: Int, widen: bool) -> Int:
     lo, hi, is_wide = min(a.lo, b.lo), max(a.hi, b.hi), a.is_wide or b.is_wide
-    if widens:
+    if widen:
         lo = lo if lo == a.lo else 0 if lo >= 0 else limits(is_wide)[0]
         hi = hi if hi == a.hi else limits(is_wide)[1]
-    return Int(None if lo == hi else _OpenLocal(holder(lo, hi)), lo, hi, is_wide)
+    return Int(None if lo == hi else _Phi(machine_type(lo, hi)), lo, hi, is_wide)
 
 
-def _join_present(a: Value, b: Value, moves: set[Root], widens: bool) -> Value | None:
+def _join_defined(a: Value, b: Value, movable: set[Root], widen: bool) -> Value | None:
     match a, b:
         case Text(), Text():
-            return Text(_OpenLocal(TextType(max(a.capacity, b.capacity))))
+            return Text(_Phi(TextType(max(a.capacity, b.capacity))))
         case Scalar(), Scalar() if a.op.ty == b.op.ty:
-            return replace(a, op=_OpenLocal(a.op.ty))
+            return replace(a, op=_Phi(a.op.ty))
         case Ref(), Ref():
-            return _join_refs(a, b, moves, widens)
+            return _join_refs(a, b, movable, widen)
         case (Items() | Lazy(code=None), Items() | Lazy(code=None)) if a.kind == b.kind and len(a.parts) == len(
             b.parts
         ):
-            parts = tuple(join(x, y, moves, widens=widens) for x, y in zip(a.parts, b.parts, strict=True))
+            parts = tuple(join(x, y, movable, widen=widen) for x, y in zip(a.parts, b.parts, strict=True))
             return next((part for part in parts if isinstance(part, Unusable)), replace(a, parts=parts))
     ints = [part for it in (a, b) if (part := _int_part(it))]
     if not ints or not all(_int_part(it) or isinstance(it, Float) for it in (a, b)):
         return None
-    joined = _join_ints(ints[0], ints[-1], widens)
+    joined = _join_ints(ints[0], ints[-1], widen)
     if joined.op is not None and not I128.holds(joined.lo, joined.hi):
         return Unusable("may be an integer of more than 64 bits; write it as a float")
     return (
-        Mixed(_FLAG, joined, Float(_OpenLocal(F64))) if any(isinstance(it, Float | Mixed) for it in (a, b)) else joined
+        IntOrFloat(_PHI_FLAG, joined, Float(_Phi(F64)))
+        if any(isinstance(it, Float | IntOrFloat) for it in (a, b))
+        else joined
     )
 
 
-def _join_refs(a: Ref, b: Ref, moves: set[Root], widens: bool) -> Ref | None:
+def _join_refs(a: Ref, b: Ref, movable: set[Root], widen: bool) -> Ref | None:
     if a.ty != b.ty or isinstance(a.ty, ListType) and isinstance(b.ty, ListType) and a.ty.is_plain != b.ty.is_plain:
         return None
     if (a.root, a.path) != (b.root, b.path):
-        return Ref(_COPY, (), a.ty, _shares_of_copy(a, moves) | _shares_of_copy(b, moves))
+        return Ref(_PHI_ROOT, (), a.ty, _aliases_of_copy(a, movable) | _aliases_of_copy(b, movable))
     pairs = zip(a.steps, b.steps, strict=True)
-    steps = tuple(x if x == y or isinstance(x, str) else _join_ints(x, _int(y), widens) for x, y in pairs)  # type: ignore[arg-type]
-    return Ref(a.root, steps, a.ty, a.shares | b.shares)
+    steps = tuple(x if x == y or isinstance(x, str) else _join_ints(x, _int(y), widen) for x, y in pairs)  # type: ignore[arg-type]
+    return Ref(a.root, steps, a.ty, a.aliases | b.aliases)
 
 
-def _shares_of_copy(ref: Ref, moves: set[Root]) -> frozenset[Share]:
-    return ref.shares if ref.root in moves and not ref.steps else aliases.shares_of_copy(ref)
+def _aliases_of_copy(ref: Ref, movable: set[Root]) -> frozenset[Alias]:
+    return ref.aliases if ref.root in movable and not ref.steps else aliases.aliases_of_copy(ref)
 
 
 def instantiate(template: Value) -> Value:
     match template:
-        case Int(op=_OpenLocal() as op) | Scalar(op=_OpenLocal() as op):
+        case Int(op=_Phi() as op) | Scalar(op=_Phi() as op):
             return replace(template, op=Local(op.ty))
-        case Mixed() if template.is_float == _FLAG:
-            return Mixed(Bool(Local(BOOL)), _int(instantiate(template.as_int)), Float(Local(F64)))
+        case IntOrFloat() if template.is_float == _PHI_FLAG:
+            return IntOrFloat(Bool(Local(BOOL)), _int(instantiate(template.as_int)), Float(Local(F64)))
         case Maybe():
             return Maybe(Bool(Local(BOOL)), instantiate(template.value), template.is_unbound)
         case Items() | Lazy():
             return replace(template, parts=tuple(map(instantiate, template.parts)))
-        case Ref() if template.root is _COPY:
+        case Ref() if template.root is _PHI_ROOT:
             return replace(template, root=Root(Local(template.ty), "local"))
         case Ref():
             return replace(
@@ -191,10 +195,10 @@ def instantiate(template: Value) -> Value:
     return template
 
 
-def assign(flow: Flow, template: Value, target: Value, value: Value | None) -> list[tuple[Local, Operand]]:
+def phi_copies(flow: Flow, template: Value, target: Value, value: Value | None) -> list[tuple[Local, Operand]]:
     """The copies that give `target` this value. Without one, its locals get zeroes."""
     match template, target:
-        case Int(op=_OpenLocal()), Int(op=Local() as local):
+        case Int(op=_Phi()), Int(op=Local() as local):
             return [
                 (
                     local,
@@ -203,28 +207,30 @@ def assign(flow: Flow, template: Value, target: Value, value: Value | None) -> l
                     else integers.operand(flow, numbers.as_int(flow, value), local.ty),
                 )
             ]
-        case Scalar(op=_OpenLocal()), Scalar(op=Local() as local):
+        case Scalar(op=_Phi()), Scalar(op=Local() as local):
             if isinstance(value, Text):
                 return [(local, places.converted(flow, value, local.ty))]
             return [(local, value.op if isinstance(value, Scalar) else zeroes(local.ty))]
-        case Mixed(), Mixed():
+        case IntOrFloat(), IntOrFloat():
             parts: tuple[Value | None, ...] = (FALSE, value, None)
-            if isinstance(value, Mixed | Float):
+            if isinstance(value, IntOrFloat | Float):
                 parts = (
-                    (value.is_float, value.as_int, value.as_float) if isinstance(value, Mixed) else (TRUE, None, value)
+                    (value.is_float, value.as_int, value.as_float)
+                    if isinstance(value, IntOrFloat)
+                    else (TRUE, None, value)
                 )
             templates, targets = ((it.is_float, it.as_int, it.as_float) for it in (template, target))
-            return _assign_all(flow, templates, targets, parts)
+            return _all_phi_copies(flow, templates, targets, parts)
         case Maybe(), Maybe():
             if isinstance(value, Maybe) and value.is_unbound == target.is_unbound:
                 parts = (value.is_absent, value.value)
             else:
                 parts = (TRUE, None) if value in (None, UNBOUND if target.is_unbound else NONE) else (FALSE, value)
-            return _assign_all(flow, (_FLAG, template.value), (target.is_absent, target.value), parts)
+            return _all_phi_copies(flow, (_PHI_FLAG, template.value), (target.is_absent, target.value), parts)
         case Items() | Lazy(), Items() | Lazy():
             parts = value.parts if isinstance(value, Items | Lazy) else (None,) * len(target.parts)
-            return _assign_all(flow, template.parts, target.parts, parts)
-        case Ref(), Ref() if template.root is _COPY:
+            return _all_phi_copies(flow, template.parts, target.parts, parts)
+        case Ref(), Ref() if template.root is _PHI_ROOT:
             return [(target.root.local, places.copy_of(flow, value) if isinstance(value, Ref) else zeroes(target.ty))]
         case Ref(), Ref():
             steps = value.steps if isinstance(value, Ref) else (None,) * len(target.steps)
@@ -232,11 +238,11 @@ def assign(flow: Flow, template: Value, target: Value, value: Value | None) -> l
             indices = [
                 (x, y, z) for x, y, z in triples if isinstance(x, Int) and isinstance(y, Int) and not isinstance(z, str)
             ]
-            return [copy for index in indices for copy in assign(flow, *index)]
+            return [copy for index in indices for copy in phi_copies(flow, *index)]
     return []
 
 
-def _assign_all(
+def _all_phi_copies(
     flow: Flow, templates: tuple[Value, ...], targets: tuple[Value, ...], parts: tuple[Value | None, ...]
 ) -> list[tuple[Local, Operand]]:
-    return [copy for triple in zip(templates, targets, parts, strict=True) for copy in assign(flow, *triple)]
+    return [copy for triple in zip(templates, targets, parts, strict=True) for copy in phi_copies(flow, *triple)]

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 _LAST = integer(-1)
 
 
-def changeable(flow: Flow, value: Value, *, resizes: bool = False) -> Ref:
-    value = expressions.present(flow, value)
+def mutable_list(flow: Flow, value: Value, *, resizes: bool = False) -> Ref:
+    value = expressions.unwrap(flow, value)
     advice = "give the variable a capacity, as in `items: rf.Bounded[list[int], 8] = []`"
     if isinstance(value, Items) and value.kind != "tuple":
         flow.refuse(f"this list is a constant, or has no single type; to change a new list, {advice}")
@@ -29,65 +29,65 @@ def changeable(flow: Flow, value: Value, *, resizes: bool = False) -> Ref:
     return value
 
 
-def _resized(flow: Flow, value: Value) -> Ref:
-    ref = changeable(flow, value, resizes=True)
-    aliases.will_change(flow, ref)
+def _before_resize(flow: Flow, value: Value) -> Ref:
+    ref = mutable_list(flow, value, resizes=True)
+    aliases.before_mutation(flow, ref)
     return ref
 
 
-def _grown(flow: Flow, value: Value) -> Ref:
-    ref = _resized(flow, value)
+def _before_growth(flow: Flow, value: Value) -> Ref:
+    ref = _before_resize(flow, value)
     if isinstance(ref.ty, ListType) and ref.ty.is_inferred:
         flow.refuse("this list has no room to grow; give it a capacity, as in `items: rf.Bounded[list[int], 8] = ...`")
     return ref
 
 
-def _will_move(flow: Flow, ref: Ref, first: Int, *, is_taken: bool = False) -> None:
+def _before_shift(flow: Flow, ref: Ref, first: Int, *, is_popped: bool = False) -> None:
     """The elements from `first` on are about to move or go."""
-    aliases.will_replace(flow, ref.root, (*ref.steps, Int(None, first.lo, U64.hi)), is_taken=is_taken)
+    aliases.before_overwrite(flow, ref.root, (*ref.steps, Int(None, first.lo, U64.hi)), is_popped=is_popped)
 
 
 def _append(flow: Flow, items: Value, item: Value, /) -> Value:
-    sequences.append(flow, _grown(flow, items), item)
+    sequences.append(flow, _before_growth(flow, items), item)
     return NONE
 
 
 def _insert(flow: Flow, items: Value, index: Value, item: Value, /) -> Value:
-    ref = _grown(flow, items)
+    ref = _before_growth(flow, items)
     assert isinstance(ref.ty, ListType)
     stored = places.to_store(flow, item, ref, ref.ty.element)
     # Unlike a slice's bound, CPython does not clamp an index beyond 63 bits.
-    integers.fitted(flow, numbers.as_int(flow, index), I64)
-    at = integers.clamped(flow, sequences.from_start(flow, ref, index), ZERO, sequences.length(flow, ref))
-    _will_move(flow, ref, at)
-    places.edit(flow, ref, "Insert", integers.operand(flow, at, USIZE), stored)
+    integers.checked_operand(flow, numbers.as_int(flow, index), I64)
+    at = integers.clamped(flow, sequences.normalized_index(flow, ref, index), ZERO, sequences.length(flow, ref))
+    _before_shift(flow, ref, at)
+    places.list_op(flow, ref, "Insert", integers.operand(flow, at, USIZE), stored)
     return NONE
 
 
 def _pop(flow: Flow, items: Value, index: Value = _LAST, /) -> Value:
-    ref = _resized(flow, items)
-    at = places.checked_index(flow, ref, sequences.from_start(flow, ref, index))
+    ref = _before_resize(flow, items)
+    at = places.checked_index(flow, ref, sequences.normalized_index(flow, ref, index))
     taken = places.read(flow, ref, at)
     if isinstance(taken, Ref):
-        taken = places.taken_out(flow, taken)
-    _will_move(flow, ref, at, is_taken=True)
-    places.edit(flow, ref, "Remove", integers.operand(flow, at, USIZE))
+        taken = places.popped(flow, taken)
+    _before_shift(flow, ref, at, is_popped=True)
+    places.list_op(flow, ref, "Remove", integers.operand(flow, at, USIZE))
     return taken
 
 
 def _clear(flow: Flow, items: Value, /) -> Value:
-    ref = _resized(flow, items)
-    _will_move(flow, ref, ZERO)
-    places.edit(flow, ref, "Truncate", const(USIZE, 0))
+    ref = _before_resize(flow, items)
+    _before_shift(flow, ref, ZERO)
+    places.list_op(flow, ref, "Truncate", const(USIZE, 0))
     return NONE
 
 
 def swap(flow: Flow, items: Value, a: Int, b: Int) -> Value:
-    ref = changeable(flow, items)
+    ref = mutable_list(flow, items)
     assert isinstance(ref.ty, ListType)
-    aliases.will_change(flow, ref)
-    _will_move(flow, ref, ZERO)
-    first, second = (flow.put(Local(ref.ty.element), {"Load": places.place(flow, ref, at)}) for at in (a, b))
+    aliases.before_mutation(flow, ref)
+    _before_shift(flow, ref, ZERO)
+    first, second = (flow.assign(Local(ref.ty.element), {"Load": places.place(flow, ref, at)}) for at in (a, b))
     for at, value in ((a, second), (b, first)):
         flow.emit({"Set": {"to": places.place(flow, ref, at), "value": {"Use": value}}})
     return NONE
@@ -99,7 +99,7 @@ def _affix(op: str) -> Callable[..., Value]:
         for part in affix.parts if isinstance(affix, Items) and affix.kind == "tuple" else [affix]:
             if not isinstance(part, Text):
                 flow.refuse(f"a string is needed here, not {kind_name(part)}")
-            found = comparisons.either(flow, found, Bool(comparisons.text_query(flow, op, text, part)))
+            found = comparisons.logical_or(flow, found, Bool(comparisons.text_query(flow, op, text, part)))
         return found
 
     return test
@@ -111,7 +111,7 @@ def _bits(flow: Flow, op: str, value: Int) -> Int:
 
 
 def _get(flow: Flow, table: Static, key: Value, default: Value = NONE, /) -> Value:
-    return sequences.lookup(flow, key, expressions.entries(flow, table.it), lambda: default)
+    return sequences.lookup(flow, key, expressions.dict_entries(flow, table.obj), lambda: default)
 
 
 def _inlined(function: Callable[..., Any]) -> Callable[..., Value]:
@@ -123,7 +123,7 @@ _METHODS: dict[str, dict[str, Callable[..., Value]]] = {
     "list": {
         "append": _append,
         "clear": _clear,
-        "copy": lambda flow, items, /: sequences.listed(flow, items),
+        "copy": lambda flow, items, /: sequences.to_list(flow, items),
         "extend": _inlined(prelude.extend),
         "insert": _insert,
         "pop": _pop,
@@ -143,19 +143,19 @@ _METHODS: dict[str, dict[str, Callable[..., Value]]] = {
     "float": {"is_integer": _inlined(prelude.is_integer)},
     "dict": {
         "get": _get,
-        "items": lambda flow, table, /: expressions.lift(flow, tuple(table.it.items())),
-        "keys": lambda flow, table, /: expressions.lift(flow, tuple(table.it)),
-        "values": lambda flow, table, /: expressions.lift(flow, tuple(table.it.values())),
+        "items": lambda flow, table, /: expressions.lift(flow, tuple(table.obj.items())),
+        "keys": lambda flow, table, /: expressions.lift(flow, tuple(table.obj)),
+        "values": lambda flow, table, /: expressions.lift(flow, tuple(table.obj.values())),
     },
 }
 
 
 def call(flow: Flow, subject: Value, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
-    kind = kind_name(subject := expressions.present(flow, subject))
+    kind = kind_name(subject := expressions.unwrap(flow, subject))
     known = _METHODS.get(kind, {})
     if name not in known:
         listed = f"; it can call {', '.join(sorted(known))}" if known else ""
         flow.refuse(f"a handler cannot call `{name}` on {kind}{listed}")
     if name in ("extend", "remove", "reverse", "sort"):
-        changeable(flow, subject, resizes=name in ("extend", "remove"))
+        mutable_list(flow, subject, resizes=name in ("extend", "remove"))
     return calls.invoke(flow, known[name], name, [subject, *arguments], keywords)

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from .._layouts import BOOL, F64, I64, I128, Layout, library
 from . import calls, comparisons, expressions, integers, prelude
-from .ir import Id, Library, Local, arith
-from .values import Bool, Float, Int, Member, Mixed, Value, floating, holder, integer, kind_name
+from .ir import LibraryFunction, Local, LocalId, arith
+from .values import Bool, EnumMember, Float, Int, IntOrFloat, Value, floating, integer, kind_name, machine_type
 
 if TYPE_CHECKING:
     from .flow import Flow
@@ -35,29 +35,29 @@ _FOLDS = {"Add": operator.add, "Sub": operator.sub, "Mult": operator.mul, "Div":
 
 def is_number(value: Value) -> bool:
     return (
-        isinstance(value, Int | Float | Bool | Mixed)
-        or isinstance(value, Member)
+        isinstance(value, Int | Float | Bool | IntOrFloat)
+        or isinstance(value, EnumMember)
         and issubclass(value.ty.cls, int | float)
     )
 
 
-def number(flow: Flow, value: Value) -> Int | Float | Mixed:
-    value = expressions.present(flow, value)
-    if isinstance(value, Member) and is_number(value):
+def number(flow: Flow, value: Value) -> Int | Float | IntOrFloat:
+    value = expressions.unwrap(flow, value)
+    if isinstance(value, EnumMember) and is_number(value):
         value = expressions.member_value(flow, value)
     if isinstance(value, Bool):
-        return integers.of_bool(flow, value)
-    if not isinstance(value, Int | Float | Mixed):
+        return integers.from_bool(flow, value)
+    if not isinstance(value, Int | Float | IntOrFloat):
         flow.refuse(f"a number is needed here, not {kind_name(value)}")
     return value
 
 
-def split(flow: Flow, value: Value, then: Callable[[Int | Float], Value]) -> Value:
+def for_each_type(flow: Flow, value: Value, then: Callable[[Int | Float], Value]) -> Value:
     """Compiles `then` for each type that a number may have."""
     it = number(flow, value)
     return (
-        flow.choose(it.is_float, lambda: then(it.as_float), lambda: then(it.as_int))
-        if isinstance(it, Mixed)
+        flow.branch(it.is_float, lambda: then(it.as_float), lambda: then(it.as_int))
+        if isinstance(it, IntOrFloat)
         else then(it)
     )
 
@@ -65,7 +65,7 @@ def split(flow: Flow, value: Value, then: Callable[[Int | Float], Value]) -> Val
 def as_int(flow: Flow, value: Value) -> Int:
     """Where Python takes only an integer."""
     it = number(flow, value)
-    if isinstance(it, Mixed):
+    if isinstance(it, IntOrFloat):
         flow.fault_if(it.is_float, "out_of_bounds")
         return it.as_int
     if isinstance(it, Float):
@@ -78,10 +78,10 @@ def as_float(flow: Flow, value: Value) -> Float:
         if isinstance(it, Float):
             return it
         if it.known is None:
-            return Float(flow.op("Cast", F64, integers.operand(flow, it, holder(it.lo, it.hi))))
+            return Float(flow.op("Cast", F64, integers.operand(flow, it, machine_type(it.lo, it.hi))))
         return floating(float(it.known)) if it.known.bit_length() < 1024 else flow.fault("overflow")
 
-    converted = split(flow, value, convert)
+    converted = for_each_type(flow, value, convert)
     assert isinstance(converted, Float)
     return converted
 
@@ -91,7 +91,7 @@ def truncated(flow: Flow, value: Float) -> Int:
     fits = (
         comparisons.ordered(flow, name, value, floating(end)) for name, end in (("Ge", -(2.0**63)), ("Lt", 2.0**63))
     )
-    flow.fault_if(flow.negation(comparisons.both(flow, *fits)), "overflow")
+    flow.fault_if(flow.negation(comparisons.logical_and(flow, *fits)), "overflow")
     return Int(flow.op("Cast", I64, value.op), I64.lo, I64.hi) if value.known is None else integer(int(value.known))
 
 
@@ -113,27 +113,27 @@ def binary(flow: Flow, name: str, a: Value, b: Value) -> Value:
     if name.startswith("Bit") or name.endswith("Shift"):
         return integers.binary(flow, name, as_int(flow, a), as_int(flow, b))
     if isinstance(a, Float) or isinstance(b, Float):
-        return _of_floats(flow, name, as_float(flow, a), as_float(flow, b))
-    return split(flow, a, lambda x: split(flow, b, lambda y: _binary(flow, name, x, y)))
+        return _float_binary(flow, name, as_float(flow, a), as_float(flow, b))
+    return for_each_type(flow, a, lambda x: for_each_type(flow, b, lambda y: _binary(flow, name, x, y)))
 
 
 def _binary(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> Value:
     if isinstance(a, Float) or isinstance(b, Float):
-        return _of_floats(flow, name, as_float(flow, a), as_float(flow, b))
+        return _float_binary(flow, name, as_float(flow, a), as_float(flow, b))
     if name == "Div":
         if a.known is not None and b.known and abs(a.known // b.known).bit_length() < 1024:
             return floating(a.known / b.known)
         return calls.inline(flow, prelude.divide_ints, [a, b])
     if name != "Pow":
         return integers.binary(flow, name, a, b)
-    return flow.choose(
+    return flow.branch(
         integers.compare(flow, "Lt", b, integers.ZERO),
-        lambda: _of_floats(flow, name, as_float(flow, a), as_float(flow, b)),
+        lambda: _float_binary(flow, name, as_float(flow, a), as_float(flow, b)),
         lambda: integers.binary(flow, name, a, b),
     )
 
 
-def _of_floats(flow: Flow, name: str, a: Float, b: Float) -> Value:
+def _float_binary(flow: Flow, name: str, a: Float, b: Float) -> Value:
     if name == "Pow":
         return calls.inline(flow, prelude.power, [a, b])
     if name in ("Div", "FloorDiv", "Mod"):
@@ -158,9 +158,11 @@ def call_library(flow: Flow, name: str, arguments: list[Value]) -> Value:
         as_float(flow, it).op if ty == F64 else integers.operand(flow, as_int(flow, it), ty) for it, ty in pairs
     ]
     result = Local(gives)
-    flow.emit({"Call": {"function": Library(name), "args": [{"Value": it} for it in operands], "to": Id(result)}})
+    flow.emit(
+        {"Call": {"function": LibraryFunction(name), "args": [{"Value": it} for it in operands], "to": LocalId(result)}}
+    )
     return (
         Float(result)
         if gives == F64
-        else integers.result(flow, result, I128.lo, I128.hi, as_int(flow, arguments[0]).is_wide)
+        else integers.checked_result(flow, result, I128.lo, I128.hi, as_int(flow, arguments[0]).is_wide)
     )

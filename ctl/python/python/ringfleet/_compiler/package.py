@@ -31,9 +31,9 @@ from .._layouts import (
 )
 from .._sources import Source
 from . import aliases, calls, context
-from .flow import Findings, Flow
+from .flow import ClassFacts, Flow
 from .frames import Position, refusal
-from .ir import Block, Local, Unreached
+from .ir import Block, Local, PathEnded
 from .program import Program
 from .values import CTX, Ref, Root, Value
 
@@ -92,15 +92,15 @@ def _class_position(cls: type, field: str | None = None) -> list[Position]:
     return [Position(source, next(fields, node), cls.__name__)]
 
 
-def _compile(handler: Handler, state: RecordType, findings: Findings) -> tuple[tuple[Source, int], Local, Local, Block]:
+def _compile(handler: Handler, state: RecordType, facts: ClassFacts) -> tuple[tuple[Source, int], Local, Local, Block]:
     try:
         source, node = _sources.find(handler.function.__code__)
     except LookupError as error:
         raise HandlerError(str(error), handler.function) from None
-    flow, message = Flow(findings, (source, node.lineno)), record_type(handler.message)
+    flow, message = Flow(facts, (source, node.lineno)), record_type(handler.message)
     own, incoming = Ref(Root(Local(state), "state"), (), state), Ref(Root(Local(message), "message"), (), message)
     arguments: list[Value] = [own, incoming, CTX]
-    with suppress(Unreached):
+    with suppress(PathEnded):
         calls.inline(flow, handler.function, arguments[: 2 + handler.takes_ctx])
     return (source, node.lineno), own.root.local, incoming.root.local, flow.block
 
@@ -118,10 +118,10 @@ def _build(cls: type) -> bytes:
         initial = encode(state, cls())
     except (TypeError, OverflowError) as error:
         raise FieldError(f"a default is wrong: {error}", cls) from None
-    findings = Findings(declared.names, classes={cls: None})
-    compiled = [(handler, _compile(handler, state, findings)) for handler in found.values()]
-    aliases.check_class(findings)
-    program = Program([compiled[0][1][0][0], *findings.lines])
+    facts = ClassFacts(declared.names, classes={cls: None})
+    compiled = [(handler, _compile(handler, state, facts)) for handler in found.values()]
+    aliases.check_class(facts)
+    program = Program([compiled[0][1][0][0], *facts.lines])
     entries = [
         {
             "message": program.message_id(handler.message),
@@ -129,10 +129,10 @@ def _build(cls: type) -> bytes:
         }
         for handler, code in compiled
     ]
-    tables = [_table(program, it) for it in _distinct(program)]
+    tables = [_table(program, it) for it in _tables_and_models(program)]
     rows = [it.row for it in program.named if isinstance(it, SharedTable) and declaration(it.row)]
-    for used in [*findings.classes, *program.classes, *rows]:
-        _check_class(used, findings)
+    for used in [*facts.classes, *program.classes, *rows]:
+        _check_class(used, facts)
     kinds: dict[int, str] = {}
     for it in program.classes:
         if kinds.setdefault(kind_of(it), it.__name__) != it.__name__:
@@ -155,7 +155,7 @@ def _build(cls: type) -> bytes:
         "combiners": sorted({kind_of(it): bits for it in program.classes if (bits := _check_message(it))}.items()),
         "topics": sorted({(it.name, kind_of(it.message)) for it in program.named if isinstance(it, Topic)}),
         "tables": tables,
-        "sources": sorted(_excerpts(findings).items()),
+        "sources": sorted(_excerpts(facts).items()),
     }
     try:
         return _native.pack(json.dumps(package))
@@ -163,19 +163,19 @@ def _build(cls: type) -> bytes:
         cause, site = error.args
         raise refusal(
             f"with all calls inlined, {cause}",
-            _site_position(program, findings, site) or _class_position(cls),
+            _site_position(program, facts, site) or _class_position(cls),
         ) from None
 
 
-def _site_position(program: Program, findings: Findings, site: int) -> list[Position]:
-    for source in findings.lines:
+def _site_position(program: Program, facts: ClassFacts, site: int) -> list[Position]:
+    for source in facts.lines:
         for node in ast.walk(source.tree):
             if isinstance(node, ast.stmt) and program.site(source, node.lineno) == site:
                 return [Position(source, node, "its handler")]
     return []
 
 
-def _check_class(cls: type, findings: Findings) -> None:
+def _check_class(cls: type, facts: ClassFacts) -> None:
     for ty in within(record_type(cls)):
         if not isinstance(ty, RecordType | EnumType) or isinstance(ty, SummaryType):
             continue
@@ -187,7 +187,7 @@ def _check_class(cls: type, findings: Findings) -> None:
             if repeats_a_record(default_of(it), default_of(it)):
                 raise FieldError("its default has one record in two places; make a new one for each", ty.cls, it.name)
         if isinstance(ty, RecordType) and (found := _class_node(ty.cls)) and ty.cls.__module__ != "ringfleet._actors":
-            findings.lines.setdefault(found[0], set()).add((_sources.first_line(found[1]), found[1].end_lineno or 0))
+            facts.lines.setdefault(found[0], set()).add((_sources.first_line(found[1]), found[1].end_lineno or 0))
 
 
 def _check_message(cls: type) -> int:
@@ -207,7 +207,7 @@ def _check_message(cls: type) -> int:
     return bits
 
 
-def _distinct(program: Program) -> list[Any]:
+def _tables_and_models(program: Program) -> list[Any]:
     """The tables and models, in the order of their tags."""
     by_name: dict[str, Any] = {}
     for it in (it for it in program.named if not isinstance(it, Topic)):
@@ -223,10 +223,10 @@ def _table(program: Program, it: Any) -> dict[str, object]:
     return {"name": it.name, "holds": {"Model": {"features": it.width, "outputs": it.outputs, "named": named}}}
 
 
-def _excerpts(findings: Findings) -> dict[str, str]:
+def _excerpts(facts: ClassFacts) -> dict[str, str]:
     """Only the classes and functions that are used, at their lines. The rest of a script may hold secrets."""
     excerpts = {}
-    for source, ranges in findings.lines.items():
+    for source, ranges in facts.lines.items():
         used = {line for first, last in ranges for line in range(first, last + 1)}
         lines = (text if line in used else "\n" for line, text in enumerate(source.lines, 1))
         excerpts[source.name] = "".join(lines).rstrip() + "\n"

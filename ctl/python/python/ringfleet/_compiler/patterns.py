@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def match(flow: Flow, stmt: ast.Match, end: Label) -> Value:
-    key = flow.hold(statements.named(flow, expressions.evaluate(flow, stmt.subject)))
+    key = flow.pin(statements.materialized(flow, expressions.evaluate(flow, stmt.subject)))
     for case in stmt.cases:
 
         def attempt(failed: Label, case: ast.match_case = case) -> Value:
@@ -31,7 +31,7 @@ def match(flow: Flow, stmt: ast.Match, end: Label) -> Value:
 
 
 def _require(flow: Flow, condition: Bool, failed: Label) -> None:
-    flow.choose(condition, lambda: NONE, lambda: flow.leave(failed))
+    flow.branch(condition, lambda: NONE, lambda: flow.leave(failed))
 
 
 def _bindings(flow: Flow, pattern: ast.pattern, value: Value, failed: Label) -> list[tuple[str, Value]]:
@@ -87,10 +87,10 @@ def _parts(
         )
         return [(part, sequences.element(flow, value, integer(at))) for at, part in enumerate(pattern.patterns)]
     cls = expressions.evaluate(flow, pattern.cls)
-    if not isinstance(cls, Static) or not declaration(cls.it) or len(pattern.patterns) > len(cls.it.__match_args__):
+    if not isinstance(cls, Static) or not declaration(cls.obj) or len(pattern.patterns) > len(cls.obj.__match_args__):
         flow.refuse("a class pattern needs a record, and at most its fields")
-    if not (isinstance(value, Ref) and isinstance(value.ty, RecordType) and issubclass(value.ty.cls, cls.it)):
+    if not (isinstance(value, Ref) and isinstance(value.ty, RecordType) and issubclass(value.ty.cls, cls.obj)):
         _require(flow, FALSE, failed)
-    names = [*cls.it.__match_args__[: len(pattern.patterns)], *pattern.kwd_attrs]
+    names = [*cls.obj.__match_args__[: len(pattern.patterns)], *pattern.kwd_attrs]
     parts = [*pattern.patterns, *pattern.kwd_patterns]
     return [(part, expressions.attribute(flow, value, name)) for part, name in zip(parts, names, strict=True)]

@@ -26,14 +26,14 @@ from .._layouts import (
     within,
 )
 from . import aliases, comparisons, expressions, integers, numbers, sequences
-from .ir import Block, Const, Id, Local, Operand, const, whole, zeroes
+from .ir import Block, Const, Local, LocalId, Operand, const, place_of, zeroes
 from .values import (
     Bool,
+    EnumMember,
     Float,
     Int,
+    IntOrFloat,
     Items,
-    Member,
-    Mixed,
     Ref,
     Root,
     RootKind,
@@ -60,11 +60,11 @@ def place(flow: Flow, ref: Ref, *more: str | Int) -> dict[str, object]:
             assert isinstance(ty, ListType)
             steps.append({"Index": integers.operand(flow, step, USIZE)})
             ty = ty.element
-    return {"root": Id(ref.root.local), "steps": steps}
+    return {"root": LocalId(ref.root.local), "steps": steps}
 
 
 def copy_of(flow: Flow, ref: Ref) -> Local:
-    return flow.put(Local(ref.ty), {"Load": place(flow, ref)})
+    return flow.assign(Local(ref.ty), {"Load": place(flow, ref)})
 
 
 def operand_of(flow: Flow, ref: Ref) -> Local:
@@ -82,7 +82,7 @@ def value_of(flow: Flow, op: Local, kind: RootKind = "local") -> Value:
         case FloatType():
             return Float(op if ty == F64 else flow.op("Cast", F64, op))
         case EnumType():
-            return Member(op)
+            return EnumMember(op)
         case TextType():
             return Text(op)
         case ListType() | RecordType():
@@ -99,10 +99,10 @@ def read(flow: Flow, ref: Ref, step: str | Int) -> Value:
     ty = _part_type(ref, step)
     if not isinstance(ty, ListType | RecordType):
         aliases.check_read(flow, ref, step if isinstance(step, str) else None)
-        return value_of(flow, flow.put(Local(ty), {"Load": place(flow, ref, step)}))
+        return value_of(flow, flow.assign(Local(ty), {"Load": place(flow, ref, step)}))
     if isinstance(step, Int) and isinstance(ref.ty, ListType):
         step = checked_index(flow, ref, step)
-    return Ref(ref.root, (*ref.steps, step), ty, ref.shares)
+    return Ref(ref.root, (*ref.steps, step), ty, ref.aliases)
 
 
 def checked_index(flow: Flow, ref: Ref, index: Int) -> Int:
@@ -117,33 +117,33 @@ def checked_index(flow: Flow, ref: Ref, index: Int) -> Int:
 
 def write(flow: Flow, ref: Ref, step: str | Int, value: Value) -> None:
     ty = _part_type(ref, step)
-    aliases.will_change(flow, ref)
+    aliases.before_mutation(flow, ref)
     is_larger = isinstance(value, Text) and isinstance(ty, TextType) and value.capacity > ty.capacity
     is_larger |= isinstance(value, Int) and ty == I64 and value.lo >= 0 and value.hi > I64.hi
     if is_larger and isinstance(ref.ty, ListType) and ref.ty.is_inferred:
         flow.refuse(f"this may not fit {describe(ty)}; annotate the list, as in `items: rf.Fixed[list[TYPE], 8] = ...`")
-    if isinstance(value, Ref) and value.root.made and not value.steps and value.ty == ty:
+    if isinstance(value, Ref) and value.root.initializer and not value.steps and value.ty == ty:
         # Nothing else can read the new record, so it is built where it goes.
-        block, stored = value.root.made
+        block, stored = value.root.initializer
         block.items.clear()
         if any(isinstance(it, RecordType) for it in list(within(ty))[1:]):
-            aliases.will_store(flow, value, ref.root.kind)
+            aliases.before_store(flow, value, ref.root.kind)
     else:
         stored = {"Use": to_store(flow, value, ref, ty)}
     if isinstance(ty, ListType | RecordType):
-        aliases.will_replace(flow, ref.root, (*ref.steps, step))
+        aliases.before_overwrite(flow, ref.root, (*ref.steps, step))
     flow.emit({"Set": {"to": place(flow, ref, step), "value": stored}})
 
 
 def to_field(flow: Flow, value: Value, ty: Layout, into: RootKind) -> Operand:
     """The value as a record's field holds it."""
-    value = expressions.present(flow, value)
+    value = expressions.unwrap(flow, value)
     if not isinstance(ty, ListType) or kind_name(value) != "list":
         return converted(flow, value, ty, into)
     if isinstance(value, Items):
         return _list_of(flow, value.parts, ty, into)
     assert isinstance(value, Ref)
-    aliases.will_copy_list(flow, value, into)
+    aliases.before_list_copy(flow, value, into)
     aliases.check_read(flow, value)
     return copy_of(flow, value) if value.ty == ty else _converted_list(flow, value, ty)
 
@@ -156,29 +156,29 @@ def to_store(flow: Flow, value: Value, into: Ref, ty: Layout) -> Operand:
 
 def converted(flow: Flow, value: Value, ty: Layout, into: RootKind = "local", *, is_plain: bool = False) -> Operand:
     """The value as memory of this type holds it. An element of a plain list must keep its Python type."""
-    value = expressions.present(flow, value)
+    value = expressions.unwrap(flow, value)
     if isinstance(ty, IntType) and numbers.is_number(value) and not isinstance(value, Float):
-        return integers.fitted(flow, numbers.as_int(flow, value), ty)
+        return integers.checked_operand(flow, numbers.as_int(flow, value), ty)
     if isinstance(ty, FloatType) and (isinstance(value, Float) or numbers.is_number(value) and not is_plain):
         return _stored_float(flow, numbers.as_float(flow, value), ty)
     match value, ty:
-        case (Bool() | Member() | Text(), _) if value.op.ty == ty:
+        case (Bool() | EnumMember() | Text(), _) if value.op.ty == ty:
             return value.op
         case Text(), TextType():
             if value.known is not None and len(value.known.encode()) <= ty.capacity:
                 return const(ty, value.known)
-            return joined_text(flow, ty, value)
+            return concatenated_text(flow, ty, value)
         case Ref(), _ if value.ty == ty:
-            aliases.will_store(flow, value, into)
+            aliases.before_store(flow, value, into)
             return operand_of(flow, value)
         case Items(), ListType():
             if value.kind == "frozen":
-                aliases.share(flow, ty, into)
+                aliases.record_sharing(flow, ty, into)
             return _list_of(flow, value.parts, ty, into)
         case Ref(ty=ListType()), ListType():
-            aliases.will_store(flow, value, into)
+            aliases.before_store(flow, value, into)
             if value.root.kind in ("state", "constant"):
-                aliases.share(flow, ty, into)
+                aliases.record_sharing(flow, ty, into)
             return _converted_list(flow, value, ty)
     advice = {
         IntType: "; write `int(...)`, `round(...)` or `//`",
@@ -189,10 +189,10 @@ def converted(flow: Flow, value: Value, ty: Layout, into: RootKind = "local", *,
     flow.refuse(f"{kind_name(value)} cannot be stored as {describe(ty)}{hint}")
 
 
-def joined_text(flow: Flow, ty: TextType, *parts: Text) -> Local:
-    result = flow.put(Local(ty), {"Use": zeroes(ty)})
+def concatenated_text(flow: Flow, ty: TextType, *parts: Text) -> Local:
+    result = flow.assign(Local(ty), {"Use": zeroes(ty)})
     for part in parts:
-        flow.emit({"Bounded": {"op": "Append", "on": whole(result), "args": [part.op], "to": None}})
+        flow.emit({"Bounded": {"op": "Append", "on": place_of(result), "args": [part.op], "to": None}})
     return result
 
 
@@ -206,7 +206,7 @@ def _stored_float(flow: Flow, value: Float, ty: FloatType) -> Operand:
         comparisons.ordered(flow, "Ge", size, too_large),
         comparisons.ordered(flow, "Lt", size, floating(math.inf)),
     )
-    flow.fault_if(comparisons.both(flow, is_large, is_finite), "overflow")
+    flow.fault_if(comparisons.logical_and(flow, is_large, is_finite), "overflow")
     return flow.op("Canon", ty, single)
 
 
@@ -214,27 +214,29 @@ def converted_all(
     flow: Flow, values: Sequence[Value], types: Sequence[Layout], into: RootKind, is_plain: bool
 ) -> list[Operand]:
     # They are held, so that an object that stands twice among them is seen to be shared.
-    keys = [flow.hold(value) for value in values]
-    return [converted(flow, flow.take(key), ty, into, is_plain=is_plain) for key, ty in zip(keys, types, strict=True)]
+    keys = [flow.pin(value) for value in values]
+    return [converted(flow, flow.unpin(key), ty, into, is_plain=is_plain) for key, ty in zip(keys, types, strict=True)]
 
 
 def _list_of(flow: Flow, parts: Sequence[Value], ty: ListType, into: RootKind) -> Operand:
     if len(parts) > ty.capacity or ty.is_fixed and len(parts) < ty.capacity:
         flow.refuse(f"{describe(ty)} cannot have {len(parts)} elements")
-    if ty.is_fixed and all(part == parts[0] and isinstance(part, Int | Float | Bool | Member) for part in parts):
-        return flow.put(Local(ty), {"Repeat": converted(flow, parts[0], ty.element, is_plain=ty.is_plain)})
+    if ty.is_fixed and all(part == parts[0] and isinstance(part, Int | Float | Bool | EnumMember) for part in parts):
+        return flow.assign(Local(ty), {"Repeat": converted(flow, parts[0], ty.element, is_plain=ty.is_plain)})
     operands = converted_all(flow, parts, [ty.element] * len(parts), into, ty.is_plain)
     if ty.is_fixed:
         known = [it.data for it in operands if isinstance(it, Const)]
-        return Const(ty, b"".join(known)) if len(known) == len(parts) else flow.put(Local(ty), {"Array": operands})
-    result = flow.put(Local(ty), {"Use": zeroes(ty)})
+        return Const(ty, b"".join(known)) if len(known) == len(parts) else flow.assign(Local(ty), {"Array": operands})
+    result = flow.assign(Local(ty), {"Use": zeroes(ty)})
     for at, operand in enumerate(operands):
-        flow.emit({"Bounded": {"op": "Insert", "on": whole(result), "args": [const(USIZE, at), operand], "to": None}})
+        flow.emit(
+            {"Bounded": {"op": "Insert", "on": place_of(result), "args": [const(USIZE, at), operand], "to": None}}
+        )
     return result
 
 
 def _converted_list(flow: Flow, source: Ref, ty: ListType) -> Local:
-    result = Ref(Root(flow.put(Local(ty), {"Use": zeroes(ty)}), "local"), (), ty)
+    result = Ref(Root(flow.assign(Local(ty), {"Use": zeroes(ty)}), "local"), (), ty)
     length = sequences.length(flow, source)
     if ty.is_fixed:
         flow.fault_if(integers.compare(flow, "Ne", length, integer(ty.capacity)), "out_of_bounds")
@@ -250,39 +252,39 @@ def _converted_list(flow: Flow, source: Ref, ty: ListType) -> Local:
         if ty.is_fixed:
             flow.emit({"Set": {"to": place(flow, result, at), "value": {"Use": operand}}})
         else:
-            edit(flow, result, "Insert", integers.operand(flow, at, USIZE), operand)
+            list_op(flow, result, "Insert", integers.operand(flow, at, USIZE), operand)
 
-    sequences.count(flow, lambda: length, length.hi, copy)
+    sequences.counted_loop(flow, lambda: length, length.hi, copy)
     return result.root.local
 
 
-def edit(flow: Flow, ref: Ref, op: str, *arguments: Operand) -> None:
+def list_op(flow: Flow, ref: Ref, op: str, *arguments: Operand) -> None:
     flow.emit({"Bounded": {"op": op, "on": place(flow, ref), "args": list(arguments), "to": None}})
 
 
 def new_record(flow: Flow, ty: RecordType, fields: dict[str, Operand]) -> Ref:
     stored = {"Aggregate": [fields[name] if name else zeroes(slot) for name, slot in ty.slots]}
-    local = flow.put(Local(ty), stored)
+    local = flow.assign(Local(ty), stored)
     block = Block([flow.block.items.pop()])
     flow.block.items.append(block)
     return Ref(Root(local, "local", (block, stored)), (), ty)
 
 
 def new_list(flow: Flow, value: Value, ty: ListType) -> Ref:
-    return Ref(Root(flow.put(Local(ty), {"Use": converted(flow, value, ty)}), "local"), (), ty)
+    return Ref(Root(flow.assign(Local(ty), {"Use": converted(flow, value, ty)}), "local"), (), ty)
 
 
 def element_type(values: Sequence[Value]) -> Layout | None:
     """The type of a plain list's elements, if one holds all of these unchanged."""
     first = values[0] if values else None
-    if isinstance(first, Mixed) or any(type(value) is not type(first) for value in values):
+    if isinstance(first, IntOrFloat) or any(type(value) is not type(first) for value in values):
         return None
     match first:
         case Int():
             return I128 if any(isinstance(it, Int) and it.is_wide for it in values) else I64
         case Text():
             return TextType(max(it.capacity for it in values if isinstance(it, Text)))
-        case Bool() | Float() | Member():
+        case Bool() | Float() | EnumMember():
             return (
                 first.op.ty if all(isinstance(it, type(first)) and it.op.ty == first.op.ty for it in values) else None
             )
@@ -299,10 +301,10 @@ def element_type(values: Sequence[Value]) -> Layout | None:
     return None
 
 
-def plain(ty: Layout) -> Layout:
+def variable_type(ty: Layout) -> Layout:
     """The type of an annotated variable, which unlike a field converts nothing."""
     if isinstance(ty, ListType):
-        return replace(ty, element=plain(ty.element), is_plain=True)
+        return replace(ty, element=variable_type(ty.element), is_plain=True)
     return F64 if ty == F32 else I128 if ty == U64 else I64 if isinstance(ty, IntType) else ty
 
 
@@ -313,7 +315,7 @@ def frozen(value: Value) -> Value:
     return value
 
 
-def taken_out(flow: Flow, ref: Ref) -> Ref:
+def popped(flow: Flow, ref: Ref) -> Ref:
     """An element that is about to leave its list."""
     aliases.check_read(flow, ref)
-    return Ref(Root(copy_of(flow, ref), "local", is_taken=True), (), ref.ty, aliases.shares_within(ref))
+    return Ref(Root(copy_of(flow, ref), "local", is_popped=True), (), ref.ty, aliases.aliases_within(ref))

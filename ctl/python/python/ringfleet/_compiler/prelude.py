@@ -180,13 +180,13 @@ def extreme(items: Any, key: Any, is_max: bool, has_default: bool, default: Any)
         if best_rank is None or (rank > best_rank if is_max else rank < best_rank):
             best, best_rank = item, rank
     if best is not None:
-        return present(best)
+        return unwrap(best)
     if has_default:
         return default
     raise ValueError
 
 
-def present(value: Any) -> Any:
+def unwrap(value: Any) -> Any:
     """A value that is not None."""
 
 

@@ -23,7 +23,7 @@ from .._layouts import (
     record_type,
 )
 from .._sources import Source
-from .ir import Block, Const, Id, Library, Local, Named, Sent, Stmt, const
+from .ir import Block, Const, LibraryFunction, Local, LocalId, MessageId, ResourceTag, Stmt, const
 
 
 def _template(ty: SummaryType) -> str:
@@ -147,19 +147,19 @@ class Program:
             case list():
                 return [self._json(value) for value in it]
             case Local():
-                return {"Local": self._json(Id(it))}
-            case Id():
+                return {"Local": self._json(LocalId(it))}
+            case LocalId():
                 return self._locals.setdefault(it.local, len(self._locals))
             case Const():
                 return {"Const": self._intern(self.consts, {"ty": self.type_id(it.ty), "bytes": list(it.data)})}
-            case Sent():
+            case MessageId():
                 return self.message_id(it.cls)
-            case Named():
-                self.named.append(it.it)
-                return self._json(const(U32, tag(it.it.name)))
-            case Library(summary=SummaryType() as summary):
+            case ResourceTag():
+                self.named.append(it.obj)
+                return self._json(const(U32, tag(it.obj.name)))
+            case LibraryFunction(summary=SummaryType() as summary):
                 return self._link(summary_function(summary, it.name), summary)
-            case Library():
+            case LibraryFunction():
                 functions = library()["program"]["functions"]
                 return self._link(next(at for at, function in enumerate(functions) if function["name"] == it.name))
             case Block():

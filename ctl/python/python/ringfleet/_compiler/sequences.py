@@ -13,21 +13,21 @@ from .._layouts import BOOL, CAPACITY_MAX, U8, U64, USIZE, ListType
 from . import aliases, comparisons, context, expressions, integers, numbers, places, statements
 from .frames import Frame
 from .integers import ONE, ZERO
-from .ir import Id, Local, arith, const, whole
+from .ir import Local, LocalId, arith, const, place_of
 from .liveness import assigned
 from .values import (
     FALSE,
     NONE,
     TRUE,
     Bool,
+    EnumMember,
     Float,
     Int,
     Items,
     Lazy,
-    Member,
     Ref,
-    Rows,
     Static,
+    TableRows,
     Text,
     Value,
     integer,
@@ -45,13 +45,13 @@ _UNROLLED_MAX = 8
 
 def _stored_length(flow: Flow, place: object, capacity: int) -> Int:
     result = Local(USIZE)
-    flow.emit({"Bounded": {"op": "Len", "on": place, "args": [], "to": Id(result)}})
+    flow.emit({"Bounded": {"op": "Len", "on": place, "args": [], "to": LocalId(result)}})
     return Int(result, 0, capacity)
 
 
 def text_bytes(flow: Flow, text: Text) -> Int:
     return (
-        _stored_length(flow, whole(text.op), text.capacity)
+        _stored_length(flow, place_of(text.op), text.capacity)
         if isinstance(text.op, Local)
         else integer(len(text.known.encode()))
     )
@@ -59,18 +59,18 @@ def text_bytes(flow: Flow, text: Text) -> Int:
 
 def text_byte(flow: Flow, text: Text, at: Int) -> Int:
     assert isinstance(text.op, Local)
-    place = {"root": Id(text.op), "steps": [{"Index": integers.operand(flow, at, USIZE)}]}
-    return Int(flow.put(Local(U8), {"Load": place}), 0, U8.hi)
+    place = {"root": LocalId(text.op), "steps": [{"Index": integers.operand(flow, at, USIZE)}]}
+    return Int(flow.assign(Local(U8), {"Load": place}), 0, U8.hi)
 
 
 def length(flow: Flow, value: Value) -> Int:
-    match value := expressions.present(flow, value):
+    match value := expressions.unwrap(flow, value):
         case Items():
             return integer(len(value.parts))
         case Ref(ty=ListType() as ty):
             aliases.check_read(flow, value)
             return integer(ty.capacity) if ty.is_fixed else _stored_length(flow, places.place(flow, value), ty.capacity)
-        case Rows():
+        case TableRows():
             return context.row_count(flow, value)
         case Lazy(kind="range" | "reversed"):
             return numbers.as_int(flow, value.parts[1])
@@ -79,7 +79,7 @@ def length(flow: Flow, value: Value) -> Int:
         case Lazy(kind="zip") if value.parts:
             shortest = length(flow, value.parts[0])
             for part in value.parts[1:]:
-                shortest = integers.extreme(flow, "Min", shortest, length(flow, part))
+                shortest = integers.min_max(flow, "Min", shortest, length(flow, part))
             return shortest
     flow.refuse(f"a list, tuple, range or table is needed here, not {kind_name(value)}")
 
@@ -88,7 +88,7 @@ def new_range(flow: Flow, start: Int, stop: Int, step: Int) -> Lazy:
     """Its parts are the first number, how many there are, the step, and the end."""
 
     def steps(low: Int, high: Int, size: Int) -> Int:
-        span = integers.binary(flow, "Sub", integers.extreme(flow, "Max", high, low), low)
+        span = integers.binary(flow, "Sub", integers.min_max(flow, "Max", high, low), low)
         span = integers.narrowed(span, 0, max(0, high.hi - low.lo))
         if size.known == 1:
             return span
@@ -98,7 +98,7 @@ def new_range(flow: Flow, start: Int, stop: Int, step: Int) -> Lazy:
         return integers.binary(flow, "Add", whole_steps, ONE)
 
     flow.fault_if(integers.compare(flow, "Eq", step, ZERO), "out_of_bounds")
-    many = flow.choose(
+    many = flow.branch(
         integers.compare(flow, "Gt", step, ZERO),
         lambda: steps(start, stop, step),
         lambda: steps(stop, start, integers.binary(flow, "Sub", ZERO, step)),
@@ -108,13 +108,13 @@ def new_range(flow: Flow, start: Int, stop: Int, step: Int) -> Lazy:
 
 def element(flow: Flow, value: Value, at: Int) -> Value:
     """At an index that is not negative if it is valid. Ranges and iterators take only valid ones."""
-    match value := expressions.present(flow, value):
+    match value := expressions.unwrap(flow, value):
         case Ref():
             return places.read(flow, value, at)
-        case Rows():
+        case TableRows():
             return context.row(flow, value, at)
         case Items():
-            return _part(flow, value, at)
+            return _item_at(flow, value, at)
         case Lazy(kind="range"):
             start, _, step, stop = (numbers.as_int(flow, part) for part in value.parts)
             number = integers.binary(flow, "Add", start, integers.binary(flow, "Mult", at, step))
@@ -128,16 +128,16 @@ def element(flow: Flow, value: Value, at: Int) -> Value:
     return Items(tuple(element(flow, part, at) for part in value.parts))
 
 
-def _is_table(items: Items) -> bool:
+def _fits_array(items: Items) -> bool:
     return (
         bool(items.parts)
-        and isinstance(items.parts[0], Int | Float | Bool | Member)
+        and isinstance(items.parts[0], Int | Float | Bool | EnumMember)
         and bool(places.element_type(items.parts))
     )
 
 
-def _part(flow: Flow, items: Items, at: Int) -> Value:
-    if at.known is None and _is_table(items) and (ty := places.element_type(items.parts)):
+def _item_at(flow: Flow, items: Items, at: Int) -> Value:
+    if at.known is None and _fits_array(items) and (ty := places.element_type(items.parts)):
         array = ListType(ty, len(items.parts), is_fixed=True)
         found = places.read(flow, places.new_list(flow, replace(items, kind="list"), array), at)
         ints = [part for part in items.parts if isinstance(part, Int)]
@@ -155,36 +155,36 @@ def lookup(flow: Flow, key: Value, cases: Sequence[tuple[Value, Value]], otherwi
 
     def chain(found: Label) -> Value:
         for case, value in cases:
-            flow.choose(comparisons.equal(flow, key, case), lambda value=value: flow.leave(found, value), lambda: NONE)  # type: ignore[misc]
+            flow.branch(comparisons.equal(flow, key, case), lambda value=value: flow.leave(found, value), lambda: NONE)  # type: ignore[misc]
         return otherwise()
 
     return flow.labelled(chain)
 
 
-def from_start(flow: Flow, value: Value, index: Value) -> Int:
+def normalized_index(flow: Flow, value: Value, index: Value) -> Int:
     """Counts a negative index from the end."""
     at = numbers.as_int(flow, index)
     integers.check_size(flow, at)
     if at.lo >= 0:
         return at
-    is_negative = integers.of_bool(flow, integers.compare(flow, "Lt", at, ZERO))
+    is_negative = integers.from_bool(flow, integers.compare(flow, "Lt", at, ZERO))
     shift = integers.binary(flow, "Mult", is_negative, length(flow, value))
     return integers.binary(flow, "Add", at, shift)
 
 
 def subscript(flow: Flow, value: Value, index: Value) -> Value:
-    match value := expressions.present(flow, value):
-        case Static(it=dict() as table):
-            return lookup(flow, index, expressions.entries(flow, table), lambda: flow.fault("out_of_bounds"))
-        case Items() | Ref(ty=ListType()) | Rows():
-            return element(flow, value, from_start(flow, value, index))
+    match value := expressions.unwrap(flow, value):
+        case Static(obj=dict() as table):
+            return lookup(flow, index, expressions.dict_entries(flow, table), lambda: flow.fault("out_of_bounds"))
+        case Items() | Ref(ty=ListType()) | TableRows():
+            return element(flow, value, normalized_index(flow, value, index))
         case Text():
             flow.refuse("a string cannot be indexed or sliced; use `startswith`, `endswith` or `in`")
     flow.refuse(f"{kind_name(value)} cannot be indexed")
 
 
 def sliced(flow: Flow, value: Value, bounds: list[Value]) -> Value:
-    value = expressions.present(flow, value)
+    value = expressions.unwrap(flow, value)
     start, stop, step = (None if it == NONE else numbers.as_int(flow, it) for it in bounds)
     if step and not step.known:
         flow.refuse("the step of a slice must be a constant other than 0")
@@ -199,7 +199,7 @@ def sliced(flow: Flow, value: Value, bounds: list[Value]) -> Value:
     low, high = (ZERO, size) if step.lo > 0 else (integer(-1), integers.binary(flow, "Sub", size, ONE))
     ends = zip((start, stop), (low, high) if step.lo > 0 else (high, low), strict=True)
     first, end = (
-        default if it is None else integers.clamped(flow, from_start(flow, value, it), low, high)
+        default if it is None else integers.clamped(flow, normalized_index(flow, value, it), low, high)
         for it, default in ends
     )
     indices = new_range(flow, first, end, step)
@@ -208,53 +208,53 @@ def sliced(flow: Flow, value: Value, bounds: list[Value]) -> Value:
     )
 
 
-def count(flow: Flow, end: Callable[[], Int], most: int, body: Callable[[Int], object]) -> None:
+def counted_loop(flow: Flow, end: Callable[[], Int], most: int, body: Callable[[Int], object]) -> None:
     """A loop from 0, in the form whose bounds `kernels/ir/src/analysis/ranges.rs` finds."""
-    counter = flow.put(Local(USIZE), {"Use": const(USIZE, 0)})
+    counter = flow.assign(Local(USIZE), {"Use": const(USIZE, 0)})
 
     def head() -> Bool:
         limit = end()
         return Bool(flow.op("Lt", BOOL, counter, integers.operand(flow, limit, USIZE))) if limit.hi else FALSE
 
     def step() -> None:
-        at = integers.narrowed(Int(flow.put(Local(USIZE), {"Use": counter}), 0, U64.hi), 0, min(most, FUEL) - 1)
-        flow.put(counter, {"Op": [arith("Add", is_checked=False), [counter, const(USIZE, 1)]]})
+        at = integers.narrowed(Int(flow.assign(Local(USIZE), {"Use": counter}), 0, U64.hi), 0, min(most, FUEL) - 1)
+        flow.assign(counter, {"Op": [arith("Add", is_checked=False), [counter, const(USIZE, 1)]]})
         body(at)
 
-    flow.trips.append(most)
+    flow.trip_counts.append(most)
     try:
         flow.loop(head, step)
     finally:
-        flow.trips.pop()
+        flow.trip_counts.pop()
 
 
 def iterate(flow: Flow, value: Value, body: Callable[[Value], object]) -> None:
-    value = expressions.elements(flow, expressions.present(flow, value))
+    value = expressions.as_sequence(flow, expressions.unwrap(flow, value))
     if isinstance(value, Lazy) and value.kind == "generator":
         return _generate(flow, value, body)
-    size, key = length(flow, value), flow.hold(value)
+    size, key = length(flow, value), flow.pin(value)
     if size.known is not None and _unrolls(value):
-        flow.trips.append(size.known)
+        flow.trip_counts.append(size.known)
         try:
             for at in range(size.known):
                 body(element(flow, flow.usable(flow.variables[key]), integer(at)))
         finally:
-            flow.trips.pop()
+            flow.trip_counts.pop()
     else:
         # A list may grow or shrink meanwhile.
-        count(
+        counted_loop(
             flow,
             lambda: length(flow, flow.usable(flow.variables[key])),
             size.hi,
             lambda at: body(element(flow, flow.usable(flow.variables[key]), at)),
         )
-    flow.take(key)
+    flow.unpin(key)
 
 
 def _unrolls(value: Value) -> bool:
     if isinstance(value, Lazy):
         return any(map(_unrolls, value.parts))
-    return isinstance(value, Items) and (len(value.parts) <= _UNROLLED_MAX or not _is_table(value))
+    return isinstance(value, Items) and (len(value.parts) <= _UNROLLED_MAX or not _fits_array(value))
 
 
 @contextmanager
@@ -262,7 +262,7 @@ def scope(flow: Flow, parent: Frame, node: ast.expr, names: set[str]) -> Iterato
     """The variables of a comprehension or lambda."""
     frame = Frame(next(flow.serials), parent.function, parent.source, node, names, parent.is_prelude, parent)
     yield frame
-    flow.forget(frame.serial)
+    flow.end_scope(frame.serial)
 
 
 def generator(flow: Flow, node: ast.GeneratorExp | ast.ListComp) -> Lazy:
@@ -289,7 +289,7 @@ def _generate(flow: Flow, lazy: Lazy, body: Callable[[Value], object]) -> None:
                     if clause.ifs
                     else TRUE
                 )
-            flow.choose(passes, lambda: clauses(frame, at + 1), lambda: NONE)
+            flow.branch(passes, lambda: clauses(frame, at + 1), lambda: NONE)
             for name in assigned(clause.target):
                 flow.variables.pop((frame.serial, name), None)
 
@@ -305,14 +305,14 @@ def _generate(flow: Flow, lazy: Lazy, body: Callable[[Value], object]) -> None:
 def collect(flow: Flow, produce: Callable[[Callable[[Value], object]], object], least: int = 1) -> Value:
     """A new list of what `produce` passes on. A first run finds its type and its capacity."""
     found: list[Value] = []
-    depth, capacity = len(flow.trips), least
+    depth, capacity = len(flow.trip_counts), least
 
     def note(item: Value) -> None:
         nonlocal capacity
-        found.append(expressions.present(flow, item))
-        capacity = max(capacity, math.prod(flow.trips[depth:]))
+        found.append(expressions.unwrap(flow, item))
+        capacity = max(capacity, math.prod(flow.trip_counts[depth:]))
 
-    flow.try_out(lambda: produce(note))
+    flow.dry_run(lambda: produce(note))
     if not found:
         produce(note)
         return Items((), "list")
@@ -333,7 +333,7 @@ def append(flow: Flow, ref: Ref, item: Value) -> None:
     assert isinstance(ref.ty, ListType)
     stored = places.to_store(flow, item, ref, ref.ty.element)
     end = _stored_length(flow, places.place(flow, ref), ref.ty.capacity)
-    places.edit(flow, ref, "Insert", integers.operand(flow, end, USIZE), stored)
+    places.list_op(flow, ref, "Insert", integers.operand(flow, end, USIZE), stored)
 
 
 def concatenated(flow: Flow, a: Value, b: Value) -> Value:
@@ -344,7 +344,7 @@ def concatenated(flow: Flow, a: Value, b: Value) -> Value:
     return collect(flow, both, max(length(flow, a).hi + length(flow, b).hi, 1))
 
 
-def listed(flow: Flow, value: Value) -> Value:
+def to_list(flow: Flow, value: Value) -> Value:
     """`list(value)`"""
     if isinstance(value, Items):
         return Items(tuple(map(places.frozen, value.parts)), "list")

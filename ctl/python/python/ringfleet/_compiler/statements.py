@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 from .._layouts import U16, FieldError, ListType, RecordType, layout_of
 from . import calls, expressions, integers, methods, patterns, places, prelude, sequences
-from .ir import Fault, Unreached, const
+from .ir import Fault, PathEnded, const
 from .values import DEAD, NONE, Int, Items, Ref, Static, Value, integer, kind_name, refs
 
 if TYPE_CHECKING:
@@ -33,11 +33,11 @@ def block(flow: Flow, body: list[ast.stmt]) -> Value:
     for stmt in body:
         with flow.at(stmt):
             _statement(flow, stmt)
-        _prune(flow, stmt)
+        _kill_dead_variables(flow, stmt)
     return NONE
 
 
-def _prune(flow: Flow, stmt: ast.stmt) -> None:
+def _kill_dead_variables(flow: Flow, stmt: ast.stmt) -> None:
     """Ends the variables that nothing reads after this statement, so that no path copies them."""
     frame = flow.frame
     assert frame.liveness
@@ -58,22 +58,22 @@ def _statement(flow: Flow, stmt: ast.stmt) -> None:
             assign(flow, names, Items(tuple(expressions.evaluate_all(flow, parts.elts))))
         case ast.Assign():
             value = expressions.evaluate(flow, stmt.value)
-            key = flow.hold(named(flow, value) if len(stmt.targets) > 1 else value)
+            key = flow.pin(materialized(flow, value) if len(stmt.targets) > 1 else value)
             for target in stmt.targets:
                 assign(flow, target, flow.usable(flow.variables[key]))
-            flow.take(key)
+            flow.unpin(key)
         case ast.AnnAssign(value=ast.expr() as node):
             assign(flow, stmt.target, _annotated(flow, stmt.annotation, node))
         case ast.AugAssign():
-            _update(flow, stmt)
+            _augmented_assign(flow, stmt)
         case ast.If():
-            flow.choose(
+            flow.branch(
                 expressions.condition(flow, stmt.test), lambda: block(flow, stmt.body), lambda: block(flow, stmt.orelse)
             )
         case ast.For() | ast.While():
             flow.labelled(lambda end: _loop(flow, stmt, end))
         case ast.Break() | ast.Continue():
-            _prune(flow, stmt)
+            _kill_dead_variables(flow, stmt)
             label = frame.on_break if isinstance(stmt, ast.Break) else frame.on_continue
             assert label
             flow.leave(label)
@@ -84,7 +84,7 @@ def _statement(flow: Flow, stmt: ast.stmt) -> None:
         case ast.Match():
             flow.labelled(lambda end: patterns.match(flow, stmt, end))
         case ast.Assert():
-            flow.choose(expressions.condition(flow, stmt.test), lambda: NONE, lambda: _fail(flow))
+            flow.branch(expressions.condition(flow, stmt.test), lambda: NONE, lambda: _fail(flow))
         case ast.Raise(exc=ast.Name() as name) if frame.is_prelude:
             flow.fault(_PRELUDE_FAULTS.get(name.id, "out_of_bounds"))
         case ast.Raise():
@@ -100,7 +100,7 @@ def _statement(flow: Flow, stmt: ast.stmt) -> None:
 
 def _fail(flow: Flow) -> NoReturn:
     flow.emit({"Fail": const(U16, 0)})
-    raise Unreached
+    raise PathEnded
 
 
 def _loop(flow: Flow, stmt: ast.For | ast.While, end: Label) -> Value:
@@ -115,11 +115,11 @@ def _loop(flow: Flow, stmt: ast.For | ast.While, end: Label) -> Value:
             frame.on_break, frame.on_continue = outer
 
     if isinstance(stmt, ast.While):
-        flow.trips.append(sequences.FUEL)
+        flow.trip_counts.append(sequences.FUEL)
         try:
             flow.loop(lambda: expressions.condition(flow, stmt.test), lambda: flow.labelled(body))
         finally:
-            flow.trips.pop()
+            flow.trip_counts.pop()
     else:
         target = stmt.target
 
@@ -131,7 +131,7 @@ def _loop(flow: Flow, stmt: ast.For | ast.While, end: Label) -> Value:
     return block(flow, stmt.orelse)
 
 
-def named(flow: Flow, value: Value) -> Value:
+def materialized(flow: Flow, value: Value) -> Value:
     """A value as a variable holds it."""
     if isinstance(value, Items) and value.kind == "list":
         element = places.element_type(value.parts)
@@ -141,7 +141,7 @@ def named(flow: Flow, value: Value) -> Value:
             else places.frozen(value)
         )
     for ref in refs(value):
-        ref.root.made = None
+        ref.root.initializer = None
     if isinstance(value, Int) and not flow.frame.is_prelude:
         integers.check_size(flow, value)
         return replace(value, is_literal=False)
@@ -169,10 +169,10 @@ def _annotated(flow: Flow, annotation: ast.expr, node: ast.expr) -> Value:
         except LookupError:
             continue
     try:
-        ty = layout_of(ast.unparse(annotation), flow.frame.function.__globals__, flow.findings.names | names)
+        ty = layout_of(ast.unparse(annotation), flow.frame.function.__globals__, flow.facts.names | names)
     except FieldError as error:
         return flow.refuse(error.cause) if value == Items((), "list") else value
-    return places.new_list(flow, value, plain) if isinstance(plain := places.plain(ty), ListType) else value
+    return places.new_list(flow, value, plain) if isinstance(plain := places.variable_type(ty), ListType) else value
 
 
 def assign(flow: Flow, target: ast.expr, value: Value) -> None:
@@ -181,16 +181,16 @@ def assign(flow: Flow, target: ast.expr, value: Value) -> None:
             frame = flow.frame.owner(target.id)
             if frame is None:
                 flow.refuse("a lambda cannot assign; define a function with `def`")
-            held = named(flow, value)
+            held = materialized(flow, value)
             flow.variables[frame.serial, target.id] = held
         elif isinstance(target, ast.Tuple | ast.List):
-            keys = [flow.hold(part) for part in _unpacked(flow, value, len(target.elts))]
+            keys = [flow.pin(part) for part in _unpacked(flow, value, len(target.elts))]
             for part, key in zip(target.elts, keys, strict=True):
-                assign(flow, part, flow.take(key))
+                assign(flow, part, flow.unpin(key))
         else:
-            key = flow.hold(value)
-            owner, step = _slot(flow, target)
-            places.write(flow, owner, _step(flow, owner, step), flow.take(key))
+            key = flow.pin(value)
+            owner, step = _assignment_target(flow, target)
+            places.write(flow, owner, _step(flow, owner, step), flow.unpin(key))
 
 
 def _unpacked(flow: Flow, value: Value, count: int) -> list[Value]:
@@ -201,10 +201,10 @@ def _unpacked(flow: Flow, value: Value, count: int) -> list[Value]:
     return [sequences.element(flow, value, integer(at)) for at in range(count)]
 
 
-def _slot(flow: Flow, target: ast.expr) -> tuple[Ref, str | Value]:
+def _assignment_target(flow: Flow, target: ast.expr) -> tuple[Ref, str | Value]:
     """The object that an assignment changes, and its field or index."""
     if isinstance(target, ast.Attribute):
-        owner = expressions.present(flow, expressions.evaluate(flow, target.value))
+        owner = expressions.unwrap(flow, expressions.evaluate(flow, target.value))
         if not isinstance(owner, Ref) or not isinstance(owner.ty, RecordType):
             flow.refuse(f"an attribute of {kind_name(owner)} cannot be set; keep the value in a field of the actor")
         if (name := flow.frame.mangled(target.attr)) not in owner.ty.fields:
@@ -213,26 +213,26 @@ def _slot(flow: Flow, target: ast.expr) -> tuple[Ref, str | Value]:
     if not isinstance(target, ast.Subscript) or isinstance(target.slice, ast.Slice):
         flow.refuse("only a name, a field or one element can be assigned; write a loop")
     items, index = expressions.evaluate_all(flow, [target.value, target.slice])
-    return methods.changeable(flow, items), index
+    return methods.mutable_list(flow, items), index
 
 
 def _step(flow: Flow, owner: Ref, step: str | Value) -> str | Int:
-    return step if isinstance(step, str) else sequences.from_start(flow, owner, step)
+    return step if isinstance(step, str) else sequences.normalized_index(flow, owner, step)
 
 
-def _update(flow: Flow, stmt: ast.AugAssign) -> None:
+def _augmented_assign(flow: Flow, stmt: ast.AugAssign) -> None:
     target, slot = stmt.target, None
     if isinstance(target, ast.Name):
         old = expressions.evaluate(flow, ast.copy_location(ast.Name(target.id, ast.Load()), target))
     else:
-        owner, step = _slot(flow, target)
-        old, slot = places.read(flow, owner, _step(flow, owner, step)), (flow.hold(owner), step)
-    key = flow.hold(old)
+        owner, step = _assignment_target(flow, target)
+        old, slot = places.read(flow, owner, _step(flow, owner, step)), (flow.pin(owner), step)
+    key = flow.pin(old)
     right = expressions.evaluate(flow, stmt.value)
-    old = flow.take(key)
-    changed = slot and flow.take(slot[0])
+    old = flow.unpin(key)
+    changed = slot and flow.unpin(slot[0])
     if isinstance(stmt.op, ast.Add) and kind_name(old) == "list":
-        calls.inline(flow, prelude.extend, [methods.changeable(flow, old, resizes=True), right])
+        calls.inline(flow, prelude.extend, [methods.mutable_list(flow, old, resizes=True), right])
         return
     if kind_name(old) == "list":
         flow.refuse("a list supports only `+=`; write a loop")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from .._layouts import BOOL, F64, U64, Layout, SummaryType, library
 from . import aliases, expressions, places
-from .ir import Id, Library, Local
+from .ir import LibraryFunction, Local, LocalId
 from .program import summary_function
 from .values import NONE, Ref, Value
 
@@ -34,10 +34,10 @@ def call(flow: Flow, subject: Ref, name: str, arguments: list[Value], keywords: 
     ]
     aliases.check_read(flow, subject)
     if library()["program"]["functions"][summary_function(ty, name)]["locals"][0]["kind"] == "RefMut":
-        aliases.will_change(flow, subject)
+        aliases.before_mutation(flow, subject)
     gives = _TYPES.get(signature.return_annotation)
     result, place = gives and Local(gives), places.place(flow, subject)
     args = [{"Ref": place}, *({"Value": it} for it in operands)]
     flow.emit({"Check": place})
-    flow.emit({"Call": {"function": Library(name, ty), "args": args, "to": result and Id(result)}})
+    flow.emit({"Call": {"function": LibraryFunction(name, ty), "args": args, "to": result and LocalId(result)}})
     return places.value_of(flow, result) if result else NONE

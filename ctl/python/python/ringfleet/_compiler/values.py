@@ -66,7 +66,7 @@ class Text(Scalar):
         return self.op.ty.capacity
 
 
-class Member(Scalar):
+class EnumMember(Scalar):
     """Of an enum."""
 
     @property
@@ -76,7 +76,7 @@ class Member(Scalar):
 
 
 @dataclass(frozen=True)
-class Mixed:
+class IntOrFloat:
     """An int on some paths and a float on others, like `max(x, 0)`."""
 
     is_float: Bool
@@ -119,9 +119,9 @@ class Root:
 
     local: Local
     kind: RootKind
-    made: tuple[Block, object] | None = None
+    initializer: tuple[Block, object] | None = None
     # Whether it has come out of a list, where it may have stood twice.
-    is_taken: bool = False
+    is_popped: bool = False
 
 
 # The names of fields, with None for any element.
@@ -129,7 +129,7 @@ Path: TypeAlias = tuple[str | None, ...]
 
 
 @dataclass(frozen=True)
-class Share:
+class Alias:
     """In CPython, the object at `path` of the root may also be in memory of the kind `other`."""
 
     path: Path
@@ -145,7 +145,7 @@ class Ref:
     root: Root
     steps: tuple[str | Int, ...]
     ty: RecordType | ListType
-    shares: frozenset[Share] = frozenset()
+    aliases: frozenset[Alias] = frozenset()
 
     @property
     def path(self) -> Path:
@@ -156,17 +156,17 @@ class Ref:
 class Static:
     """An object that exists only while compiling, such as None, a class or a topic."""
 
-    it: Any
+    obj: Any
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Static) and self.it is other.it
+        return isinstance(other, Static) and self.obj is other.obj
 
     def __hash__(self) -> int:
-        return id(self.it)
+        return id(self.obj)
 
 
 @dataclass(frozen=True)
-class Rows:
+class TableRows:
     """Of a shared table."""
 
     table: Any
@@ -179,7 +179,7 @@ class Unusable:
     cause: str
 
 
-Value: TypeAlias = Int | Scalar | Mixed | Maybe | Items | Lazy | Ref | Static | Rows | Unusable
+Value: TypeAlias = Int | Scalar | IntOrFloat | Maybe | Items | Lazy | Ref | Static | TableRows | Unusable
 
 NONE = Static(None)
 CTX = Static(object())
@@ -213,20 +213,20 @@ def limits(is_wide: bool) -> tuple[int, int]:
     return I64.lo, U64.hi if is_wide else I64.hi
 
 
-def holder(lo: int, hi: int) -> IntType:
+def machine_type(lo: int, hi: int) -> IntType:
     """The cheapest type for these numbers."""
     return next((ty for ty in (I64, U64) if ty.holds(lo, hi)), I128)
 
 
-def mapped(value: Value, change: Callable[[Ref], Value]) -> Value:
+def map_refs(value: Value, change: Callable[[Ref], Value]) -> Value:
     """With each record and list in it changed."""
     match value:
         case Ref():
             return change(value)
         case Items() | Lazy():
-            return replace(value, parts=tuple(mapped(part, change) for part in value.parts))
+            return replace(value, parts=tuple(map_refs(part, change) for part in value.parts))
         case Maybe():
-            return replace(value, value=mapped(value.value, change))
+            return replace(value, value=map_refs(value.value, change))
     return value
 
 
@@ -244,7 +244,7 @@ def refs(value: Value) -> Iterator[Ref]:
 def kind_name(value: Value) -> str:
     """For messages."""
     match value:
-        case Member():
+        case EnumMember():
             return describe(value.ty)
         case Ref():
             return "list" if isinstance(value.ty, ListType) else describe(value.ty)
@@ -255,11 +255,11 @@ def kind_name(value: Value) -> str:
         case Maybe():
             return f"{kind_name(value.value)} or None"
         case Static():
-            return "None" if value == NONE else "Ctx" if value == CTX else type(value.it).__name__
-    return {Mixed: "int or float", Text: "str", Rows: "table"}.get(type(value), type(value).__name__.lower())
+            return "None" if value == NONE else "Ctx" if value == CTX else type(value.obj).__name__
+    return {IntOrFloat: "int or float", Text: "str", TableRows: "table"}.get(type(value), type(value).__name__.lower())
 
 
-def is_plain_enum(member: Member) -> bool:
+def is_plain_enum(member: EnumMember) -> bool:
     """Whether its members are not also numbers or strings."""
     cls: type[enum.Enum] = member.ty.cls
     return not issubclass(cls, int | float | str)
