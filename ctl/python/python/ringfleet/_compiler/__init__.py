@@ -1,13 +1,25 @@
 """Compiles an actor class to a package. See `docs/internals/packages.md`.
 
+The compiler is an abstract interpreter. It walks a handler's syntax tree with a `Value` in place of each Python
+object: a type, a constant if one is known, and for an integer an interval. As it goes, it appends IR statements to a
+`Flow`. Every call is inlined. Variables are in SSA form, with phi functions where paths join, and a loop is compiled
+repeatedly, with widening, until its phis reach a fixed point.
+
+Two kinds of error appear throughout. `flow.refuse` rejects the program with a `CompileError`. `flow.fault` emits code
+that fails at run time, where CPython would raise. After a fault or a jump, `PathEnded` unwinds to the enclosing branch.
+
 | module | job |
 |---|---|
-| `package` | the handlers of a class, and its package |
-| `program`, `ir` | statements, and their form in a package |
-| `values`, `joins` | what is known of a value, and of one that two paths give |
-| `flow`, `frames`, `liveness` | branches, loops and variables |
+| `package` | the entry point: compiles each handler, checks the class, writes the package |
+| `ir`, `program` | IR statements under construction, and their serialisation and linking |
+| `values`, `joins` | abstract values, and their joins and phi functions |
+| `flow`, `frames`, `liveness` | control flow, inlined call frames, live variables |
 | `statements`, `expressions`, `patterns` | Python's syntax |
-| `numbers`, `integers`, `comparisons` | operators |
-| `places`, `aliases`, `sequences` | records and lists |
-| `calls`, `builtin`, `methods`, `context`, `prelude` | what handlers call |
+| `numbers`, `integers`, `comparisons` | operators, and interval arithmetic |
+| `places`, `aliases`, `sequences` | loads and stores, alias analysis, lists and iteration |
+| `calls`, `builtin`, `methods`, `context`, `summaries`, `prelude` | what handlers call |
+
+The modules for syntax, operators, places and calls are mutually recursive, as the language is: an expression has calls,
+an inlined call has statements, and some operators are inlined from `prelude`. They import each other as modules, and
+call each other only inside functions.
 """

@@ -1,8 +1,11 @@
-"""Refuses what would tell CPython's shared objects from the copies that compiled code makes.
+"""Alias analysis: refuses programs that could tell CPython's shared objects from the copies of compiled code.
 
-A variable that names a record or list refers to its memory. It gets a copy when that memory is about to take another object, and a store
-copies too. Such a copy has a `Share`: it may not be changed, and may not be read once its twin may have been. Memory outlasts a handler,
-so a class is refused if it both changes objects of a type in place and stores one in two places.
+CPython stores references, and compiled code stores values. A variable that names a record or list refers to its memory,
+but gets a copy when that memory is about to be overwritten, and storing an object copies it too. Each such copy carries
+an `Alias`. The copy may not be mutated, and may not be read once the original may have been mutated.
+
+The state outlives a handler, so there the analysis goes by type: a class is refused if it both mutates objects of a
+type in place and stores an object of that type twice.
 """
 
 from __future__ import annotations
@@ -29,21 +32,24 @@ def _overlap(a: Path, b: Path) -> bool:
 
 
 def _update_refs(flow: Flow, change: Callable[[Ref], Value]) -> None:
+    """Applies `change` to every reference in every variable."""
     for key, value in flow.variables.items():
         if (changed := map_refs(value, change)) != value:
             flow.variables[key] = changed
 
 
 def aliases_within(ref: Ref) -> frozenset[Alias]:
-    """Those of the object, as if it were a root."""
+    """Returns the aliases that concern the referenced object, with paths relative to that object."""
     return frozenset(replace(it, path=it.path[len(ref.path) :]) for it in ref.aliases if _overlap(it.path, ref.path))
 
 
 def aliases_of_copy(ref: Ref) -> frozenset[Alias]:
+    """Returns the aliases of a new copy of the object: those that it had, and the original."""
     return aliases_within(ref) | {Alias((), ref.ty, ref.root.kind)}
 
 
 def check_read(flow: Flow, ref: Ref, *more: str | None) -> None:
+    """Refuses to read the object, or its part `more`, if an alias of it may have been mutated."""
     if any(it.is_stale and _overlap(it.path, ref.path + more) for it in ref.aliases):
         flow.refuse(
             f"this {kind_name(ref)} may be the same object as one that has been changed since; "
@@ -52,13 +58,16 @@ def check_read(flow: Flow, ref: Ref, *more: str | None) -> None:
 
 
 def _may_be_in_local(flow: Flow, ref: Ref) -> bool:
-    """Whether a list or record that is in use, and not in the state, may have a copy of this object."""
+    """Returns whether a live local list or record may hold a copy of this object."""
     roots = {it.root for value in (ref, *flow.variables.values()) for it in refs(value) if it.root.kind == "local"}
     return any(ref.ty in within(root.local.ty) and (root.is_popped or root.local.ty != ref.ty) for root in roots)
 
 
 def before_mutation(flow: Flow, ref: Ref) -> None:
-    """A field or an element of this object is about to be set."""
+    """Call this before a field or an element of the object is set.
+
+    It refuses the mutation if CPython would show it through an alias, and marks the copies that it outdates as stale.
+    """
     if ref.root.kind in ("message", "constant"):
         what = "a message" if ref.root.kind == "message" else "a constant or a table's row"
         flow.refuse(f"{what} cannot be changed; change a `copy.deepcopy(...)` of it, or use `dataclasses.replace`")
@@ -81,7 +90,11 @@ def before_mutation(flow: Flow, ref: Ref) -> None:
 
 
 def before_overwrite(flow: Flow, root: Root, steps: tuple[str | Int, ...], *, is_popped: bool = False) -> None:
-    """Another object is about to take this place. With `is_taken`, a variable gets the old one."""
+    """Call this before another object is stored at this place.
+
+    In CPython, variables that refer into the place keep the old object, so each of them gets a copy now. `is_popped`
+    says that the old object is also returned to the program.
+    """
 
     def may_alias(a: str | Int, b: str | Int) -> bool:
         return a.lo <= b.hi and b.lo <= a.hi if isinstance(a, Int) and isinstance(b, Int) else a == b
@@ -96,7 +109,11 @@ def before_overwrite(flow: Flow, root: Root, steps: tuple[str | Int, ...], *, is
 
 
 def record_sharing(flow: Flow, ty: Layout, into: RootKind) -> None:
-    """An object gets a second place. Outside the state, that is noted by its type among the variables, for the paths from here."""
+    """Records that an object of this type is stored a second time, in memory of the kind `into`.
+
+    For the state, the fact holds for the whole class. Otherwise it is kept as a pseudo-variable, so that it holds only
+    on the paths from here.
+    """
     for part in within(ty):
         if into == "state":
             flow.facts.shared.setdefault(part, flow.positions())
@@ -105,22 +122,22 @@ def record_sharing(flow: Flow, ty: Layout, into: RootKind) -> None:
 
 
 def before_store(flow: Flow, ref: Ref, into: RootKind) -> None:
-    """This object is about to be stored in memory of that kind."""
+    """Call this before the object is stored in memory of the kind `into`, which makes that memory an alias."""
     if ref.root.kind in ("state", "constant") or any(_overlap(it.path, ref.path) for it in ref.aliases):
         record_sharing(flow, ref.ty, into)
-    # The object may be, or hold, one that was shared on its way here.
+    # The object may be, or contain, one that was shared earlier on this path.
     for part in list(within(ref.ty))[not ref.steps and not ref.root.is_popped :]:
         if ref.root.kind == "local" and flow.type_key(part) in flow.variables:
             record_sharing(flow, part, into)
     may_be_copy = any(it.other == "local" and _overlap(it.path, ref.path) for it in ref.aliases)
 
     def mark(other: Ref) -> Ref:
-        # Copies of this object now have a twin there as well.
+        # Copies of the stored object now alias the destination as well.
         more = {replace(it, other=into) for it in other.aliases if it.other == ref.root.kind != "state"}
         if other.root is ref.root and ref.root.kind in ("local", "message"):
             more.add(Alias(ref.path, ref.ty, into))
         elif may_be_copy and other.root.kind == "local" and not other.steps and other.ty in within(ref.ty):
-            # This may be its original.
+            # The stored object may be a copy of `other`.
             more.add(Alias((), other.ty, into))
         return replace(other, aliases=other.aliases | more) if more else other
 
@@ -128,7 +145,10 @@ def before_store(flow: Flow, ref: Ref, into: RootKind) -> None:
 
 
 def before_list_copy(flow: Flow, ref: Ref, into: RootKind) -> None:
-    """A record's field is about to take this list. CPython copies it too, and its inner lists, but not its records."""
+    """Call this before a list is assigned to a record's field.
+
+    In CPython the assignment copies the list and its inner lists too, so only the records in them become aliases.
+    """
     ty: Layout = ref.ty
     steps = ref.steps
     while isinstance(ty, ListType):
@@ -138,6 +158,7 @@ def before_list_copy(flow: Flow, ref: Ref, into: RootKind) -> None:
 
 
 def check_class(facts: ClassFacts) -> None:
+    """Refuses the class if its handlers both mutate objects of a type in place and store one twice in the state."""
     for ty, stored in facts.shared.items():
         if changed := facts.changed.get(ty):
             raise refusal(

@@ -1,4 +1,4 @@
-"""The functions of Python's library that a handler may call."""
+"""The functions of Python's standard library that a handler may call, and the intrinsics of the prelude."""
 
 from __future__ import annotations
 
@@ -65,15 +65,17 @@ _ADVICE = {
 
 
 def find(it: object) -> Callable[..., Value] | None:
+    """Returns the function that compiles a call of this builtin, or None."""
     return _FUNCTIONS.get(id(it))
 
 
 def takes_iterable(it: object) -> bool:
-    """Whether it may take an iterator or a key function."""
+    """Returns whether this builtin accepts an iterator or a key function as an argument."""
     return any(it is known for known in (sum, min, max, any, all, list, sorted, enumerate, zip))
 
 
 def refusal_cause(it: Any) -> str:
+    """Returns the error text for a call that is not supported, with what to write instead."""
     name, owner = getattr(it, "__name__", type(it).__name__), getattr(it, "__self__", None)
     module = str(getattr(it, "__module__", None) or getattr(owner, "__module__", "")).partition(".")[0]
     if isinstance(it, type) and module not in sys.stdlib_module_names:
@@ -84,6 +86,7 @@ def refusal_cause(it: Any) -> str:
 
 
 def _inlined(function: Callable[..., Any]) -> Callable[..., Value]:
+    """Returns an implementation that inlines this function of the prelude."""
     return lambda flow, *arguments, **keywords: calls.inline(flow, function, list(arguments), keywords)
 
 
@@ -164,6 +167,8 @@ def _float(flow: Flow, value: Value = ZERO, /) -> Value:
 
 
 def _infinity_test(name: str) -> Callable[..., Value]:
+    """Returns an implementation that compares a number's magnitude with infinity by the operator `name`."""
+
     def test(flow: Flow, value: Value, /) -> Value:
         size = numbers.absolute(flow, numbers.as_float(flow, value))
         return comparisons.compare(flow, name, size, floating(math.inf))
@@ -211,7 +216,7 @@ def _deepcopy(flow: Flow, value: Value, /) -> Value:
         return value
     aliases.check_read(flow, value)
     copied = Ref(Root(places.copy_of(flow, value), "local"), (), value.ty)
-    # The copy of a field's list is a plain one.
+    # In CPython, the copy of a field's list is an ordinary list, which does not convert its elements.
     return copied if isinstance(value.ty, RecordType) else places.new_list(flow, copied, places.variable_type(value.ty))  # type: ignore[arg-type]
 
 

@@ -1,4 +1,7 @@
-"""Calls. Every function is inlined, so its parameters take the types of its arguments, and refer to the caller's objects."""
+"""Compiles calls.
+
+Every function is inlined, so its parameters take the types of its arguments, and refer to the caller's objects.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ if TYPE_CHECKING:
     from .flow import Flow, Label
 
 _DEPTH_MAX = 32
-# These change nothing that a handler can see.
+# Special methods that a class may define, because no handler can observe them.
 _HARMLESS = {"__repr__", "__str__", "__hash__", "__format__", "__annotate__", "__annotate_func__"}
 _liveness = lru_cache(maxsize=1024)(Liveness)
 
@@ -70,6 +73,7 @@ def _method(flow: Flow, subject: Value, name: str, arguments: list[Value], keywo
 
 
 def apply(flow: Flow, callee: Value, arguments: list[Value], keywords: dict[str, Value]) -> Value:
+    """Compiles a call of a lambda, a builtin, a record's or an enum's class, or a user's function."""
     if isinstance(callee, Lazy) and callee.kind == "lambda":
         return _lambda(flow, callee, arguments)
     if not isinstance(callee, Static):
@@ -100,7 +104,10 @@ def apply(flow: Flow, callee: Value, arguments: list[Value], keywords: dict[str,
 def invoke(
     flow: Flow, compile_: Callable[..., Value], name: str, arguments: list[Value], keywords: dict[str, Value]
 ) -> Value:
-    """Calls a function of the compiler whose parameters after `flow` are those of the Python function that it stands for."""
+    """Calls `compile_`, the compiler's implementation of a builtin, and refuses arguments that do not fit.
+
+    The parameters of `compile_` after `flow` are those of the builtin.
+    """
     try:
         inspect.signature(compile_).bind(flow, *arguments, **keywords)
     except TypeError as error:
@@ -120,6 +127,7 @@ def _bind(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str,
 
 
 def inline(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str, Value] | None = None) -> Value:
+    """Compiles a function's body in place of its call, and returns the join of the values that it returns."""
     is_prelude = function.__globals__ is vars(prelude)
     if not is_prelude and any(frame.function.__code__ is function.__code__ for frame in flow.frames):
         flow.refuse(f"`{function.__name__}` calls itself; write a loop")
@@ -162,7 +170,7 @@ def _lambda(flow: Flow, callee: Lazy, arguments: list[Value]) -> Value:
 
 
 def special_method(cls: type) -> FunctionType | None:
-    """One that the user has written, and that CPython would call where compiled code does not."""
+    """Returns a user's special method, such as `__eq__`, that CPython would call and compiled code would not."""
     for name, it in (member for base in cls.__mro__ for member in vars(base).items()):
         if (
             not isinstance(it, FunctionType)
@@ -172,7 +180,7 @@ def special_method(cls: type) -> FunctionType | None:
         ):
             continue
         package = str(it.__globals__.get("__name__")).partition(".")[0]
-        # Those that `dataclass` writes have no file.
+        # The methods that `dataclass` generates have no file.
         if it.__code__.co_filename != "<string>" and package not in (
             "ringfleet",
             "dataclasses",
@@ -185,6 +193,7 @@ def special_method(cls: type) -> FunctionType | None:
 
 
 def class_layout(flow: Flow, cls: type) -> RecordType:
+    """Returns the type of a record class, and notes the class for the checks in `package.py`."""
     flow.facts.classes[cls] = None
     return record_type(cls)
 
@@ -195,7 +204,8 @@ def _construct(flow: Flow, ty: RecordType, arguments: list[Value], keywords: dic
 
 
 def build_record(flow: Flow, ty: RecordType, given: dict[str, Value]) -> Ref:
-    # They are held, so that an object that stands twice among them is seen to be shared.
+    """Builds a record from the given fields and the defaults of the others, which must be constant."""
+    # The values are pinned, so that alias analysis sees an object that occurs twice among them.
     keys = {name: flow.pin(value) for name, value in given.items()}
     fields = {name: places.to_field(flow, flow.unpin(key), ty.fields[name], "local") for name, key in keys.items()}
     for it in dataclasses.fields(ty.cls):

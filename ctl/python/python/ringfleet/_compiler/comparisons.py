@@ -1,4 +1,4 @@
-"""Comparisons and truth."""
+"""Comparisons, `is`, `in` and truth testing."""
 
 from __future__ import annotations
 
@@ -34,27 +34,32 @@ from .values import (
 if TYPE_CHECKING:
     from .flow import Flow
 
+# Every integer up to this magnitude is exactly a float.
 _EXACT_INT_MAX = 1 << 53
 _MIRRORED = {"Lt": "Gt", "Le": "Ge", "Gt": "Lt", "Ge": "Le"}
 
 
 def logical_and(flow: Flow, a: Bool, b: Bool) -> Bool:
+    """Returns `a and b` without a branch."""
     if a.known is not None or b.known is not None:
         return FALSE if FALSE in (a, b) else b if a.known else a
     return Bool(flow.op("And", BOOL, a.op, b.op))
 
 
 def logical_or(flow: Flow, a: Bool, b: Bool) -> Bool:
+    """Returns `a or b` without a branch."""
     if a.known is not None or b.known is not None:
         return TRUE if TRUE in (a, b) else a if b == FALSE else b
     return Bool(flow.op("Or", BOOL, a.op, b.op))
 
 
 def _branch_on_none(flow: Flow, value: Maybe, then: Callable[[Value], Value]) -> Bool:
+    """Compiles the test `then` for None and for the present value, and joins the results."""
     return as_bool(flow.branch(value.is_absent, lambda: then(NONE), lambda: then(value.value)))
 
 
 def truth(flow: Flow, value: Value) -> Bool:
+    """Compiles `bool(value)`."""
     match value:
         case Bool():
             return value
@@ -82,6 +87,7 @@ def _compare_numbers(flow: Flow, name: str, a: Value, b: Value) -> Bool:
 
 
 def _compare_exactly(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> Value:
+    """Compares two numbers. As in CPython, an int and a float compare exactly, without rounding the int."""
     if a.known is not None and b.known is not None:
         return boolean(integers.COMPARISONS[name](a.known, b.known))
     if isinstance(a, Float):
@@ -94,7 +100,7 @@ def _compare_exactly(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> V
         return integers.compare(flow, name, a, b)
     near = numbers.as_float(flow, a)
     if a.known is not None and near.known != a.known:
-        # A constant that no float equals: a float lies on the same side of it as of its nearest float, or is that.
+        # No float equals the constant `a`. Every float but the nearest compares with `a` as it does with the nearest.
         tie = boolean(integers.COMPARISONS[name](a.known, near.known))
         return flow.branch(equal(flow, near, b), lambda: tie, lambda: _compare_exactly(flow, name, near, b))
     if (
@@ -105,7 +111,7 @@ def _compare_exactly(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> V
         and abs(b.known) < _EXACT_INT_MAX
     ):
         return _compare_exactly(flow, name, near, b)
-    # Rounding keeps the order, so only a tie needs the integers.
+    # Rounding is monotonic, so only a tie needs a comparison of integers.
     return flow.branch(
         Bool(flow.op("Eq", BOOL, near.op, b.op)),
         lambda: Bool(flow.op(name, BOOL, integers.operand(flow, a, I128), flow.op("Cast", I128, b.op))),
@@ -114,6 +120,7 @@ def _compare_exactly(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> V
 
 
 def text_query(flow: Flow, op: str, a: Text, b: Text) -> Local:
+    """Emits `Compare`, `Contains`, `StartsWith` or `EndsWith` on two strings, and returns the result's local."""
     result = Local(I8 if op == "Compare" else BOOL)
     on = a.op if isinstance(a.op, Local) else flow.assign(Local(a.op.ty), {"Use": a.op})
     flow.emit({"Bounded": {"op": op, "on": place_of(on), "args": [b.op], "to": LocalId(result)}})
@@ -127,6 +134,7 @@ def _compare_texts(flow: Flow, name: str, a: Text, b: Text) -> Bool:
 
 
 def _enum_as_value(flow: Flow, value: Value) -> Value:
+    """Returns the number or string of a member of an enum such as `IntEnum`, and any other value unchanged."""
     return (
         expressions.member_value(flow, value) if isinstance(value, EnumMember) and not is_plain_enum(value) else value
     )
@@ -167,6 +175,7 @@ def equal(flow: Flow, a: Value, b: Value) -> Bool:
 
 
 def ordered(flow: Flow, name: str, a: Value, b: Value) -> Bool:
+    """Compiles `<`, `<=`, `>` or `>=`, which `name` gives as Lt, Le, Gt or Ge. Tuples compare lexicographically."""
     a, b = (_enum_as_value(flow, expressions.unwrap(flow, it)) for it in (a, b))
     if numbers.is_number(a) and numbers.is_number(b):
         return _compare_numbers(flow, name, a, b)
@@ -184,6 +193,7 @@ def ordered(flow: Flow, name: str, a: Value, b: Value) -> Bool:
 
 
 def identical(flow: Flow, a: Value, b: Value) -> Bool:
+    """Compiles `a is b`. Copies have no identity, so only None, bools and enum members are accepted."""
     if isinstance(b, Maybe) or a == NONE:
         a, b = b, a
     if b == NONE:
@@ -222,7 +232,7 @@ def contains(flow: Flow, item: Value, container: Value) -> Bool:
 
 
 def compare(flow: Flow, name: str, a: Value, b: Value) -> Bool:
-    """`name` is that of the operator's class in `ast`."""
+    """Compiles a comparison operator. `name` is that of the operator's class in `ast`."""
     positive = {"NotEq": "Eq", "IsNot": "Is", "NotIn": "In"}
     if name in positive:
         return flow.negation(compare(flow, positive[name], a, b))

@@ -1,4 +1,4 @@
-"""The calls of `Ctx`."""
+"""Compiles the methods of `Ctx`: sends, timers, random numbers, shared tables and models."""
 
 from __future__ import annotations
 
@@ -35,6 +35,7 @@ _TIMER_BYTES_MAX = 32
 def _emit_call(
     flow: Flow, name: str, words: list[Operand | ResourceTag], message: object = None, *gives: Layout
 ) -> list[Local]:
+    """Emits a call of `Ctx` by its name in the IR, and returns a local for each result type in `gives`."""
     results = [Local(ty) for ty in gives]
     flow.effects += message is not None or name.startswith("random")
     position = library()["calls"].index(name)
@@ -45,6 +46,7 @@ def _emit_call(
 
 
 def _int_result(flow: Flow, name: str, ty: Layout, *words: Operand | ResourceTag) -> Int:
+    """Emits a call of `Ctx` that has one integer result, and returns that."""
     return numbers.as_int(flow, places.value_of(flow, _emit_call(flow, name, list(words), None, ty)[0]))
 
 
@@ -71,6 +73,7 @@ def _send(flow: Flow, name: str, words: list[Operand | ResourceTag], value: Valu
 
 
 def _set_tag(flow: Flow, value: Value) -> Operand:
+    """Returns the tag of the destination set, which is given as an actor class or a constant name."""
     if isinstance(value, Text) and value.known is not None:
         return const(U32, tag(value.known))
     declared = declaration(value.obj) if isinstance(value, Static) else None
@@ -80,6 +83,7 @@ def _set_tag(flow: Flow, value: Value) -> Operand:
 
 
 def _constant(flow: Flow, value: Value, *classes: type[Any]) -> Any:
+    """Returns the topic, table or model in the value. It must be a constant of one of these classes."""
     if not isinstance(value, Static) or not isinstance(value.obj, classes):
         flow.refuse(f"this takes a constant of the module, made by `rf.{classes[0].__name__}(...)`")
     return value.obj

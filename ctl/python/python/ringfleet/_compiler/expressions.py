@@ -1,4 +1,4 @@
-"""Expressions."""
+"""Compiles expressions to abstract values."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ _UNSUPPORTED: dict[type, str] = {
 
 
 def lift(flow: Flow, it: object) -> Value:
-    """A constant."""
+    """Returns the abstract value of a Python object that is known at compile time."""
     if isinstance(it, enum.Enum):
         if special := calls.special_method(type(it)):
             flow.refuse(f"compiled code does not call `{special.__qualname__}`; make it a method with a plain name")
@@ -91,7 +91,7 @@ def dict_entries(flow: Flow, table: dict[Any, Any]) -> list[tuple[Value, Value]]
 
 
 def as_sequence(flow: Flow, value: Value) -> Value:
-    """A constant dict, set or enum as the tuple that iterating it gives."""
+    """Returns a constant dict, set or enum class as the tuple of its elements, and any other value unchanged."""
     is_collection = isinstance(value, Static) and (
         type(value.obj) in (dict, set, frozenset) or isinstance(value.obj, enum.EnumMeta)
     )
@@ -99,7 +99,7 @@ def as_sequence(flow: Flow, value: Value) -> Value:
 
 
 def unwrap(flow: Flow, value: Value) -> Value:
-    """Faults where CPython would raise because the value is None."""
+    """Returns the value inside an optional, with a fault where it is None and CPython would raise."""
     if isinstance(value, Maybe):
         flow.fault_if(value.is_absent, "out_of_bounds")
         return value.value
@@ -107,6 +107,10 @@ def unwrap(flow: Flow, value: Value) -> Value:
 
 
 def map_member(flow: Flow, member: EnumMember, of: Callable[[Any], object]) -> Value:
+    """Compiles the function `of` for an enum member, by evaluating it for every member at compile time.
+
+    The result is a constant, a cast of the member's number, or a chain of comparisons.
+    """
     members = list(member.ty.cls) if member.known is None else [member.known]
     results = [lift(flow, of(it)) for it in members]
     if all(result == results[0] for result in results):
@@ -122,6 +126,7 @@ def member_value(flow: Flow, member: EnumMember) -> Value:
 
 
 def evaluate(flow: Flow, node: ast.expr) -> Value:
+    """Compiles an expression whose value may be kept. Iterators are refused, because they have no memory."""
     with flow.at(node):
         value = _evaluate(flow, node)
         if isinstance(value, Lazy) and value.kind != "range" and not flow.frame.is_prelude:
@@ -130,7 +135,7 @@ def evaluate(flow: Flow, node: ast.expr) -> Value:
 
 
 def iterable(flow: Flow, node: ast.expr) -> Value:
-    """An expression whose value is iterated once, or a key function."""
+    """Compiles an expression that is iterated once or is a key function, so it may be an iterator or a lambda."""
     with flow.at(node):
         if isinstance(node, ast.GeneratorExp):
             return sequences.generator(flow, node)
@@ -140,13 +145,13 @@ def iterable(flow: Flow, node: ast.expr) -> Value:
 def evaluate_all(
     flow: Flow, nodes: Sequence[ast.expr | None], each: Callable[[Flow, ast.expr], Value] = evaluate
 ) -> list[Value]:
-    """From left to right."""
+    """Compiles expressions from left to right. Each value is pinned while the later ones are compiled."""
     keys = [flow.pin(NONE if node is None else each(flow, node)) for node in nodes]
     return [flow.unpin(key) for key in keys]
 
 
 def condition(flow: Flow, node: ast.expr) -> Bool:
-    """Only the truth of an expression, so that the operands of `and` and `or` may differ in type."""
+    """Compiles only the truth of an expression, so that the operands of `and` and `or` may differ in type."""
     with flow.at(node):
         match node:
             case ast.BoolOp(values=[first, *rest]):
@@ -225,7 +230,7 @@ def _variable(flow: Flow, name: str) -> Value:
 
 
 def _is_data_attribute(it: object, name: str) -> bool:
-    """Whether it is a plain attribute of a constant, such as a frozen dataclass."""
+    """Returns whether a constant, such as a frozen dataclass, stores this attribute rather than computing it."""
     return (
         name in getattr(it, "__dict__", ())
         or name in getattr(it, "_fields", ())
@@ -234,6 +239,7 @@ def _is_data_attribute(it: object, name: str) -> bool:
 
 
 def attribute(flow: Flow, value: Value, name: str) -> Value:
+    """Compiles `value.name`: a field, a property, or a constant of a class or module."""
     match value := unwrap(flow, value):
         case Ref(ty=RecordType() as ty) if type(ty) is RecordType and name in ty.fields:
             return places.read(flow, value, name)
@@ -273,7 +279,7 @@ def binary(flow: Flow, name: str, a: Value, b: Value) -> Value:
         case ("Mult", Items() as items, Int(known=int(times))) | ("Mult", Int(known=int(times)), Items() as items) if (
             times <= CAPACITY_MAX
         ):
-            # The same inner list or record would stand several times.
+            # The result holds each inner list or record several times, so no copy of a record may be elided.
             for ref in refs(items):
                 ref.root.initializer = None
             return Items(tuple(map(places.frozen, items.parts)) * times, "tuple" if items.kind == "tuple" else "list")
@@ -306,6 +312,7 @@ def _short_circuit(flow: Flow, is_and: bool, nodes: list[ast.expr]) -> Value:
 
 
 def _comparison_chain(flow: Flow, left: Value, links: list[tuple[ast.cmpop, ast.expr]]) -> Value:
+    """Compiles a chain such as `a < b <= c`, which evaluates each operand once and short-circuits."""
     (op, node), key = links[0], flow.pin(left)
     if isinstance(op, ast.In | ast.NotIn) and isinstance(node, ast.Set) and len(links) == 1:
         node = ast.copy_location(ast.Tuple(node.elts, ast.Load()), node)
@@ -315,7 +322,10 @@ def _comparison_chain(flow: Flow, left: Value, links: list[tuple[ast.cmpop, ast.
 
 
 def _masked_arithmetic(flow: Flow, node: ast.BinOp) -> Value | None:
-    """`(h * 31 + x) & MASK` needs only the lower 64 bits of what is masked, so that does not overflow."""
+    """Compiles an expression such as `(h * 31 + x) & MASK` or `... % 2**k` in wrapping arithmetic.
+
+    Only the lower 64 bits of the masked operand matter, so it cannot overflow. Returns None for any other expression.
+    """
     if (
         isinstance(node.op, ast.BitAnd)
         and isinstance(node.left, ast.Constant | ast.Name)
@@ -341,13 +351,13 @@ def _masked_arithmetic(flow: Flow, node: ast.BinOp) -> Value | None:
     if not found or not isinstance(found[0], Int):
         return None
     bits = numbers.as_int(flow, _lower_bits(flow, node.left))
-    # It may be a property, with effects.
+    # The mask may be a property with side effects, so it is evaluated for real too.
     evaluate(flow, node.right)
     return integers.binary(flow, "BitAnd", bits, integer(mask))
 
 
 def _lower_bits(flow: Flow, node: ast.expr) -> Value:
-    """None, as a value, if it is not all integers."""
+    """Compiles an expression modulo 2**64. Returns `NONE` if an operand of its arithmetic is not an integer."""
     if isinstance(node, ast.UnaryOp) and isinstance(node.op, ast.Invert):
         return _lower_bits(flow, ast.BinOp(ast.copy_location(ast.Constant(-1), node), ast.Sub(), node.operand))
     if not isinstance(node, ast.BinOp):

@@ -1,4 +1,4 @@
-"""The state of one handler's compilation: its statements so far, its variables, and its branches and loops."""
+"""The IR builder of one handler: its statements so far, its variables, and its branches and loops."""
 
 from __future__ import annotations
 
@@ -16,17 +16,19 @@ from .frames import Frame, Node, Position, refusal
 from .ir import Block, Fault, Local, Operand, PathEnded, Stmt, arith, const, place_of
 from .values import NONE, UNBOUND, Bool, Unusable, Value, boolean
 
-# A frame's serial number and a name. Values that the compiler holds have a number of their own.
+# A variable's key: the serial number of its frame, and its name. A pinned temporary has a serial number of its own.
 Key: TypeAlias = tuple[int, str]
 Variables: TypeAlias = dict[Key, Value]
 
+# The pseudo-variable for the value of a branch or block.
 _RESULT: Key = (-1, "")
+# A loop that has no fixed point after this many passes is refused.
 _PASSES_MAX = 64
 
 
 @dataclass(eq=False)
 class Label:
-    """The end of a block, to which paths can jump. Variables with later serial numbers end there."""
+    """A jump target at the end of `block`. Variables with a serial number from `serial` on go out of scope there."""
 
     serial: int
     block: Block = field(default_factory=Block)
@@ -34,7 +36,10 @@ class Label:
 
 @dataclass(frozen=True)
 class _Edge:
-    """A path to a label. `copies` is its last block before the jump."""
+    """A control-flow edge to a label, with the variables on it.
+
+    `copies` is an empty block before the jump, which receives the phi copies once all edges are known.
+    """
 
     label: Label
     origin: Block
@@ -44,28 +49,31 @@ class _Edge:
 
 @dataclass
 class ClassFacts:
-    """What all handlers of a class have in common. `lines` has the ranges of source that they use."""
+    """What the compiler collects across all handlers of a class."""
 
-    # The variables around the class.
+    # The variables in scope where the class is defined.
     names: dict[str, object]
+    # The ranges of source lines that the handlers use, and the classes that they construct, in order.
     lines: dict[Source, set[tuple[int, int]]] = field(default_factory=dict)
     classes: dict[type, None] = field(default_factory=dict)
-    # The types of objects that are changed in place, and of those that are stored a second time.
+    # For alias analysis: where objects of a type are first mutated in place, and where one is first stored twice.
     changed: dict[Layout, list[Position]] = field(default_factory=dict)
     shared: dict[Layout, list[Position]] = field(default_factory=dict)
 
 
 class Flow:
+    """Appends statements to the current `block`, and tracks each variable's abstract value on the current path."""
+
     def __init__(self, facts: ClassFacts, site: tuple[Source, int]) -> None:
         self.facts, self._site = facts, site
         self.block = Block()
         self.variables: Variables = {}
         self.frames: list[Frame] = []
-        # The most iterations of each loop that is open.
+        # The maximum trip count of each enclosing loop, outermost first.
         self.trip_counts: list[int] = []
         self.serials = itertools.count()
         self._edges: list[_Edge] = []
-        # Counts the changes, sends and draws that were compiled.
+        # Counts the side effects compiled so far: mutations, sends and random draws.
         self.effects = 0
         self._type_keys: dict[Layout, Key] = {}
         self._loops = 0
@@ -76,7 +84,7 @@ class Flow:
         return self.frames[-1]
 
     def positions(self) -> list[Position]:
-        """The user's calls that lead here."""
+        """Returns the traceback of the current position, without the frames of the prelude."""
         frames = [frame for frame in self.frames if not frame.is_prelude]
         shown = (
             frame for frame, inner in zip(frames, [*frames[1:], None], strict=False) if not (inner and inner.parent)
@@ -84,15 +92,18 @@ class Flow:
         return [Position(frame.source, frame.node, frame.function.__name__) for frame in shown]
 
     def refuse(self, cause: str) -> NoReturn:
+        """Rejects the program with a compile error at the current position."""
         error = refusal(cause, self.positions())
         if not self._loops:
             raise error
-        # It holds only if the last pass over the loop repeats it. A variable may be None or unassigned in the first.
+        # Inside a loop, the error counts only if the last pass repeats it. In the first pass, a variable may still be
+        # None or unassigned.
         self._refusals.append(error)
         raise PathEnded
 
     @contextmanager
     def at(self, node: Node) -> Iterator[None]:
+        """Makes `node` the position that errors and emitted statements name."""
         frame, before = self.frame, self.frame.node
         frame.node = node
         try:
@@ -109,26 +120,35 @@ class Flow:
             self.frames.pop()
 
     def end_scope(self, serial: int) -> None:
+        """Removes the variables of the frame with this serial number."""
         self.variables = {key: value for key, value in self.variables.items() if key[0] != serial}
 
     def type_key(self, ty: Layout) -> Key:
+        """Returns the key of the pseudo-variable that says that an object of this type may be shared."""
         return self._type_keys.setdefault(ty, (-2, str(len(self._type_keys))))
 
     def pin(self, value: Value) -> Key:
-        """Keeps a value among the variables, where it follows what happens to its memory, until `take`."""
+        """Keeps a temporary among the variables until `unpin`, and returns its key.
+
+        Code compiled meanwhile may overwrite the memory to which the temporary refers. Alias analysis and joins update
+        only the variables.
+        """
         key = (next(self.serials), "")
         self.variables[key] = value
         return key
 
     def unpin(self, key: Key) -> Value:
+        """Releases a pinned temporary, and returns its current value."""
         return self.usable(self.variables.pop(key))
 
     def usable(self, value: Value, name: str = "this value") -> Value:
+        """Returns the value, or refuses the program if the value is `Unusable`."""
         if isinstance(value, Unusable):
             self.refuse(f"{name} {value.cause}")
         return value
 
     def emit(self, kind: object) -> None:
+        """Appends a statement. A statement of the prelude gets the line of the user's call."""
         frame = next((frame for frame in reversed(self.frames) if not frame.is_prelude), None)
         self.block.items.append(Stmt((frame.source, frame.node.lineno) if frame else self._site, kind))
 
@@ -137,12 +157,18 @@ class Flow:
         return local
 
     def op(self, op: object, ty: Layout, *operands: Operand) -> Local:
+        """Emits an operation, and returns the new local with its result."""
         return self.assign(Local(ty), {"Op": [op, list(operands)]})
 
     def negation(self, value: Bool) -> Bool:
         return Bool(self.op("Not", BOOL, value.op)) if value.known is None else boolean(not value.known)
 
     def fault(self, fault: Fault) -> NoReturn:
+        """Emits a run-time fault, and ends the path.
+
+        `Unreachable` faults as out of bounds. The IR has no statement for the other faults, so `0 - 1` or `0 / 0` in
+        `u8` causes them.
+        """
         if fault != "out_of_bounds":
             self.op(
                 arith("Sub" if fault == "overflow" else "Div"), U8, *(const(U8, it) for it in (0, fault == "overflow"))
@@ -155,6 +181,7 @@ class Flow:
 
     @contextmanager
     def _into(self, block: Block) -> Iterator[None]:
+        """Redirects emitted statements into `block`."""
         before, self.block = self.block, block
         try:
             yield
@@ -167,11 +194,16 @@ class Flow:
         self.block.items.append(self._edges[-1].copies)
 
     def leave(self, label: Label, value: Value = NONE) -> NoReturn:
+        """Jumps to the label with a result, and ends the path."""
         self._add_edge(label, value)
         self.emit({"Leave": label.block})
         raise PathEnded
 
     def _merge(self, label: Label) -> Value:
+        """Merges the edges to a label: joins their variables, and emits each edge's phi copies.
+
+        Returns the joined result. Raises `PathEnded` if no edge reaches the label.
+        """
         edges = [edge for edge in self._edges if edge.label is label]
         self._edges = [edge for edge in self._edges if edge.label is not label]
         if not edges:
@@ -197,6 +229,7 @@ class Flow:
         return [(local, operand) for copies in each for local, operand in copies if local is not operand]
 
     def branch(self, condition: Bool, then: Callable[[], Value], otherwise: Callable[[], Value]) -> Value:
+        """Compiles an if-else, and returns the join of the arms' values. A constant condition compiles only one arm."""
         if condition.known is not None:
             return then() if condition.known else otherwise()
         label, before, blocks = Label(next(self.serials)), self.variables, (Block(), Block())
@@ -208,13 +241,14 @@ class Flow:
         return self._merge(label)
 
     def labelled(self, body: Callable[[Label], Value]) -> Value:
-        """Compiles a block that `leave` can end. Its value is that of `body`, or what `leave` was given."""
+        """Compiles a block that `leave` can exit. Returns the join of the values of `body` and of each `leave`."""
         label, jumps = Label(next(self.serials)), 0
         with self._into(label.block), suppress(PathEnded):
             self._add_edge(label, body(label))
             jumps = -1
         edges = [edge for edge in self._edges if edge.label is label]
         jumps += len(edges)
+        # The IR needs a block only for a real jump. If the sole exit is a final `leave`, that is dropped.
         if jumps == len(edges) == 1 and edges[0].origin is label.block:
             label.block.items.pop()
         elif jumps:
@@ -224,14 +258,14 @@ class Flow:
         return self._merge(label)
 
     def dry_run(self, body: Callable[[], object]) -> None:
-        """Compiles something only to learn from it."""
+        """Compiles `body` and discards its statements and assignments, so that the caller can inspect its values."""
         variables, edges = dict(self.variables), list(self._edges)
         with self._into(Block()), suppress(PathEnded):
             body()
         self.variables, self._edges = variables, edges
 
     def loop(self, head: Callable[[], Bool], body: Callable[[], object]) -> None:
-        """Compiles both again until the variables at the end of the body fit those at the head."""
+        """Compiles a loop that runs `body` while the condition from `head` holds."""
         self._loops += 1
         try:
             self._compile_to_fixed_point(head, body)
@@ -241,6 +275,11 @@ class Flow:
                 raise self._refusals[0] from None
 
     def _compile_to_fixed_point(self, head: Callable[[], Bool], body: Callable[[], object]) -> None:
+        """Compiles the loop repeatedly, until the phis at its head cover the values on the back edge.
+
+        Each pass widens `templates` and starts again from the variables at the entry. Only the last pass's code is
+        kept.
+        """
         entry, edges, templates = self.variables, list(self._edges), Variables()
         refusals = list(self._refusals)
         for passes in itertools.count():
@@ -270,7 +309,7 @@ class Flow:
                 break
         assert condition is not None
         with self._into(body_block):
-            # All are read before any is written.
+            # Phis are a parallel copy, so all sources are read before any is overwritten (the swap problem).
             copies = self._phi_copies(templates, start, end) if end is not None else []
             for local, read in [(local, self.assign(Local(local.ty), {"Use": operand})) for local, operand in copies]:
                 self.assign(local, {"Use": read})
@@ -282,7 +321,7 @@ class Flow:
 
     @staticmethod
     def _widen(templates: Variables, entry: Variables, start: Variables, end: Variables) -> bool:
-        """Returns whether a template has changed."""
+        """Joins the values at the `end` of the body into the templates, with widening. Returns whether any changed."""
         movable, before = joins.movable_roots([entry, end]), dict(templates)
         for key, value in end.items():
             if value != start.get(key):

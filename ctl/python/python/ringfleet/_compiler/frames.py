@@ -1,4 +1,4 @@
-"""The functions that are being compiled, and refusals that show them as a traceback does."""
+"""The stack of inlined calls, and compile errors that show that stack as a traceback."""
 
 from __future__ import annotations
 
@@ -20,6 +20,8 @@ Node = ast.stmt | ast.expr | ast.pattern
 
 @dataclass(frozen=True)
 class Position:
+    """A syntax node in the function or class `within`. It prints as one entry of a traceback."""
+
     source: Source
     node: Node
     within: str
@@ -37,6 +39,7 @@ class Position:
 
 
 def refusal(cause: str, positions: list[Position]) -> CompileError:
+    """Returns a compile error whose text is the cause and then the positions, outermost first."""
     if not positions:
         return CompileError(cause)
     return CompileError("\n".join([cause, *map(str, positions)]), positions[-1].source.name, positions[-1].node.lineno)
@@ -44,7 +47,10 @@ def refusal(cause: str, positions: list[Position]) -> CompileError:
 
 @dataclass(eq=False)
 class Frame:
-    """An inlined call, or a comprehension or lambda in its `parent`. `serial` is the first half of its variables' keys."""
+    """The scope of an inlined call, or of a comprehension or lambda inside `parent`.
+
+    The frame's variables are in `Flow.variables`, under the keys `(serial, name)`. `node` is the syntax being compiled.
+    """
 
     serial: int
     function: FunctionType
@@ -59,17 +65,17 @@ class Frame:
     on_continue: Label | None = None
 
     def owner(self, name: str) -> Frame | None:
-        """The frame in which this is a local variable."""
+        """Returns the innermost frame in which `name` is a local variable, or None."""
         return self if name in self.names else self.parent and self.parent.owner(name)
 
     def mangled(self, name: str) -> str:
-        """A private name, as the class around the function has it."""
+        """Applies Python's name mangling: `__x` in the class `C` becomes `_C__x`."""
         scopes = self.function.__qualname__.split(".")[:-1]
         is_private = name.startswith("__") and not name.endswith("__") and scopes and scopes[-1] != "<locals>"
         return f"_{scopes[-1].lstrip('_')}{name}" if is_private else name
 
     def outer_value(self, name: str) -> object:
-        """Raises LookupError."""
+        """Returns the value of a closure variable, global or builtin. Raises LookupError if there is none."""
         function = self.function
         cell = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)).get(name)
         if cell is None:

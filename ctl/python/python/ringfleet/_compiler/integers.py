@@ -1,6 +1,7 @@
-"""Python's operators on integers.
+"""Python's operators on integers, with interval arithmetic.
 
-The range of each result follows from those of the operands. It decides the machine type, and which checks are needed.
+Each result's interval follows from those of the operands. The interval decides the machine type, and which overflow
+checks can be left out. An operator's `name` is that of its class in `ast`.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ ZERO, ONE = integer(0), integer(1)
 
 
 def operand(flow: Flow, value: Int, ty: Layout) -> Operand:
-    """Its lower bits, if it does not fit."""
+    """Returns the integer as an operand of type `ty`, truncated if it does not fit."""
     assert isinstance(ty, IntType)
     if value.op is None:
         return const(ty, (value.lo - ty.lo) % (1 << ty.bits) + ty.lo)
@@ -45,24 +46,25 @@ def operand(flow: Flow, value: Int, ty: Layout) -> Operand:
 
 
 def narrowed(value: Int, lo: int, hi: int) -> Int:
-    """With the knowledge that it lies within these bounds."""
+    """Returns the integer with its interval cut to these bounds. The caller guarantees them; no check is emitted."""
     lo, hi = max(lo, value.lo), min(hi, value.hi)
     return Int(value.op if lo < hi else None, min(lo, hi), hi, value.is_wide)
 
 
 def _range_checked(flow: Flow, value: Int, lo: int, hi: int) -> Int:
+    """Emits an overflow fault for values outside these bounds, and returns the narrowed integer."""
     flow.fault_if(compare(flow, "Lt", value, integer(lo)), "overflow")
     flow.fault_if(compare(flow, "Gt", value, integer(hi)), "overflow")
     return narrowed(value, lo, hi)
 
 
 def checked_operand(flow: Flow, value: Int, ty: IntType) -> Operand:
-    """Faults if it does not fit."""
+    """Returns the integer as an operand of type `ty`, with an overflow fault where it does not fit."""
     return operand(flow, _range_checked(flow, value, ty.lo, ty.hi), ty)
 
 
 def checked_result(flow: Flow, op: Operand, lo: int, hi: int, is_wide: bool) -> Int:
-    """The value of a local that holds an exact result between these bounds, unless that overflows."""
+    """Returns the integer in `op`, an exact result from `lo` to `hi`, with a fault where it exceeds `limits`."""
     assert isinstance(op.ty, IntType)
     least, most = limits(is_wide)
     if lo > most or hi < least:
@@ -71,6 +73,7 @@ def checked_result(flow: Flow, op: Operand, lo: int, hi: int, is_wide: bool) -> 
 
 
 def compare(flow: Flow, name: str, a: Int, b: Int) -> Bool:
+    """Compares two integers. The result is a constant if their intervals decide it."""
     ends = {COMPARISONS[name](x, y) for x, y in ((a.lo, b.hi), (a.hi, b.lo))}
     is_open = name in ("Eq", "Ne") and a.lo <= b.hi and b.lo <= a.hi and (a.known is None or b.known is None)
     if len(ends) == 1 and not is_open:
@@ -84,7 +87,7 @@ def from_bool(flow: Flow, value: Bool) -> Int:
 
 
 def min_max(flow: Flow, name: str, a: Int, b: Int) -> Int:
-    """`name` is Min or Max."""
+    """Returns the lesser integer if `name` is "Min", or the greater if it is "Max"."""
     pick = min if name == "Min" else max
     if a.hi <= b.lo or b.hi <= a.lo:
         return pick(a, b, key=lambda it: it.lo + it.hi)
@@ -98,7 +101,7 @@ def clamped(flow: Flow, value: Int, lo: Int, hi: Int) -> Int:
 
 
 def binary(flow: Flow, name: str, a: Int, b: Int) -> Int:
-    """`name` is that of the operator's class in `ast`. An exponent is not negative."""
+    """Compiles a binary operator, and folds constants. The caller has dealt with a negative exponent."""
     if name in ("LShift", "RShift"):
         flow.fault_if(compare(flow, "Lt", b, ZERO), "out_of_bounds")
     if name in ("LShift", "RShift", "Pow"):
@@ -111,6 +114,7 @@ def binary(flow: Flow, name: str, a: Int, b: Int) -> Int:
         if a.is_literal and b.is_literal:
             return integer(folded, is_literal=True)
         return _range_checked(flow, Int(None, folded, folded, is_wide), *limits(is_wide))
+    # Strength reduction: Python's modulo by a power of two is a mask, also for negative numbers.
     if name == "Mod" and b.known is not None and 0 < b.known <= 1 << 64 and b.known.bit_count() == 1:
         name, b = "BitAnd", integer(b.known - 1)
     for it in (a, b):
@@ -125,12 +129,13 @@ def binary(flow: Flow, name: str, a: Int, b: Int) -> Int:
 
 
 def check_size(flow: Flow, value: Int) -> None:
+    """Refuses a literal that fits neither `i64` nor `u64`."""
     if value.lo < I64.lo or value.hi > U64.hi:
         flow.refuse("this integer has more than 64 bits; write it as a float")
 
 
 def _type_for(lo: int, hi: int, is_wide: bool, *operands: Int) -> IntType:
-    """A type for the operands and for each result that does not overflow."""
+    """Returns a machine type that holds the operands, and every result that does not overflow."""
     least, most = limits(is_wide)
     return machine_type(
         min(max(lo, least), *(it.lo for it in operands)), max(min(hi, most), *(it.hi for it in operands))
@@ -138,6 +143,7 @@ def _type_for(lo: int, hi: int, is_wide: bool, *operands: Int) -> IntType:
 
 
 def _add_sub_mul(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
+    # Adding 0 or multiplying by 1 needs no instruction.
     if b.known == (name == "Mult") or name != "Sub" and a.known == (name == "Mult"):
         return replace(b if a.known is not None else a, is_wide=is_wide)
     ends = [_FOLDS[name](x, y) for x in (a.lo, a.hi) for y in (b.lo, b.hi)]
@@ -148,6 +154,7 @@ def _add_sub_mul(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
 
 
 def _divided(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
+    """Compiles `//` or `%`. Python's division is floored, so a signed one corrects the machine's truncated result."""
     if name == "Mod":
         lo, hi = min(0, b.lo + 1), max(0, b.hi - 1)
         hi = min(hi, a.hi) if a.lo >= 0 else hi
@@ -172,7 +179,7 @@ def _divided(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
         y = wrapping("Add", y, wrapping("Mul", flag("Eq", y, -1), const(ty, 2)))
     quotient = flow.op(arith("Div"), ty, x, y)
     rest = wrapping("Sub", x, wrapping("Mul", quotient, y))
-    # The instruction rounds towards zero.
+    # The truncated quotient is 1 too high if the remainder is not 0, and its sign differs from the divisor's.
     is_above = flow.op("And", ty, flag("Ne", rest, 0), flag("Lt", flow.op("Xor", ty, rest, y), 0))
     exact = (
         wrapping("Add", rest, wrapping("Mul", is_above, y)) if name == "Mod" else wrapping("Sub", quotient, is_above)
@@ -195,7 +202,7 @@ def _shifted(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
     lo, hi = min(ends), max(ends)
     ty = _type_for(lo, hi, is_wide, a)
     x = operand(flow, a, ty)
-    # In two steps, because an instruction shifts by less than the width.
+    # A shift by 64 takes two steps, because an instruction shifts by less than the width.
     first = min_max(flow, "Min", by, integer(63))
     steps = [operand(flow, it, U32) for it in (first, from_bool(flow, compare(flow, "Eq", by, integer(64)))) if it.hi]
 
@@ -205,6 +212,7 @@ def _shifted(flow: Flow, name: str, a: Int, b: Int, is_wide: bool) -> Int:
         return value
 
     shifted = shift("Shl" if name == "LShift" else "Shr", x)
+    # A left shift has overflowed if shifting back does not give the operand.
     if not ty.holds(lo, hi):
         flow.fault_if(Bool(flow.op("Ne", BOOL, shift("Shr", shifted), x)), "overflow")
     return checked_result(flow, shifted, lo, hi, is_wide)
@@ -214,7 +222,7 @@ def _power(flow: Flow, a: Int, b: Int, is_wide: bool) -> Int:
     if b.known in (0, 1, 2):
         return narrowed(binary(flow, "Mult", a, a), 0, U64.hi) if b.known == 2 else a if b.known else ONE
     if b.hi > 129:
-        # Only the bases 0, 1 and -1 have such a power, and they need only the exponent's lowest bit.
+        # Such an exponent overflows for every base but 0, 1 and -1, and for those only its parity matters.
         b = min_max(flow, "Min", b, binary(flow, "Add", integer(128), binary(flow, "BitAnd", b, ONE)))
     most = max(1, -a.lo, a.hi) ** b.hi
     lo = 0 if a.lo >= 0 else -most
@@ -235,7 +243,7 @@ def absolute(flow: Flow, a: Int) -> Int:
 
 
 def wrapping_binary(flow: Flow, name: str, a: Int, b: Int) -> Int:
-    """The lower 64 bits of a sum, difference, product or shift that will be masked."""
+    """Computes an operator modulo 2**64, without overflow checks, for a result that will be masked."""
     is_wide = a.is_wide or b.is_wide or name == "LShift"
     if a.known is not None and b.known is not None:
         folded = _FOLDS[name](a.known, b.known) & U64.hi

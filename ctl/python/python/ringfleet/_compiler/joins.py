@@ -1,6 +1,8 @@
-"""The value of a variable where paths meet.
+"""Joins and phi functions: the value of a variable where control-flow paths meet.
 
-`join` gives a template, whose new parts have no locals yet. `instantiate` makes those, and `assign` fills them on each path.
+The IR has no phi instruction, so a phi is a new local to which each incoming path copies its value. That takes three
+steps. `join` returns a *template*: a value that covers all paths, with a `_Phi` wherever they differ. `instantiate`
+gives each `_Phi` a real local, and `phi_copies` returns the copies for one path.
 """
 
 from __future__ import annotations
@@ -46,7 +48,10 @@ if TYPE_CHECKING:
 
 
 class _Phi(Local):
-    """Stands for a local that `instantiate` will make."""
+    """The placeholder for a phi's local.
+
+    Placeholders of one type are equal, so that a loop can detect its fixed point.
+    """
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, _Phi) and self.ty == other.ty
@@ -55,19 +60,28 @@ class _Phi(Local):
         return hash(self.ty)
 
 
+# The placeholders for the memory that receives a copy of a record or list, and for the tag of an optional or a union.
 _PHI_ROOT = Root(Local(BOOL), "local")
 _PHI_FLAG = Bool(_Phi(BOOL))
 
 
 def movable_roots(paths: Iterable[Variables]) -> set[Root]:
-    """The local roots that have one name on each of these paths, so that a copy can take their place."""
+    """Returns the local roots to which each path has at most one reference.
+
+    Copying such a root into a phi is a move: no other variable can observe it, so it creates no alias.
+    """
     counts = [Counter(ref.root for value in variables.values() for ref in refs(value)) for variables in paths]
     roots = {root for count in counts for root in count if root.kind == "local" and not root.is_popped}
     return {root for root in roots if all(count[root] <= 1 for count in counts)} | {_PHI_ROOT}
 
 
 def join(a: Value, b: Value, movable: set[Root], *, widen: bool = False) -> Value:
-    """With `widens`, a range that has grown beyond that of `a` grows to its limit, so that a loop's passes end."""
+    """Returns the template of a value that is `a` on one path and `b` on another (their least upper bound).
+
+    Values of incompatible types give `Unusable` rather than an error, because the variable may never be read. With
+    `widen`, each bound of an interval that has grown beyond that of `a` jumps to 0 or to its limit. Without widening, a
+    loop that counts would need a pass for each iteration.
+    """
     if a == b:
         return a
     if DEAD in (a, b):
@@ -90,7 +104,10 @@ def join(a: Value, b: Value, movable: set[Root], *, widen: bool = False) -> Valu
 
 
 def _one_sided(value: Value, movable: set[Root]) -> Value:
-    """The template of a value that one path lacks, and so has not computed."""
+    """Returns the template of a value that only one path has.
+
+    Its locals still become phis, because the IR requires a local to be assigned on every path to a use.
+    """
     match value:
         case Int() if value.op is not None:
             return replace(value, op=_Phi(machine_type(value.lo, value.hi)))
@@ -117,6 +134,7 @@ def _int(value: Value) -> Int:
 
 
 def _int_part(value: Value) -> Int | None:
+    """Returns the value as an integer if it can be one, as a bool or a member of an `IntEnum` can, or else None."""
     match value:
         case IntOrFloat():
             return value.as_int
@@ -129,6 +147,7 @@ def _int_part(value: Value) -> Int | None:
 
 
 def _join_ints(a: Int, b: Int, widen: bool) -> Int:
+    """Returns the hull of two intervals. Widening stops at 0 first, so that an index stays known to be non-negative."""
     lo, hi, is_wide = min(a.lo, b.lo), max(a.hi, b.hi), a.is_wide or b.is_wide
     if widen:
         lo = lo if lo == a.lo else 0 if lo >= 0 else limits(is_wide)[0]
@@ -137,6 +156,7 @@ def _join_ints(a: Int, b: Int, widen: bool) -> Int:
 
 
 def _join_defined(a: Value, b: Value, movable: set[Root], widen: bool) -> Value | None:
+    """Joins two values that are neither None nor unbound. Returns None if their types are incompatible."""
     match a, b:
         case Text(), Text():
             return Text(_Phi(TextType(max(a.capacity, b.capacity))))
@@ -163,6 +183,10 @@ def _join_defined(a: Value, b: Value, movable: set[Root], widen: bool) -> Value 
 
 
 def _join_refs(a: Ref, b: Ref, movable: set[Root], widen: bool) -> Ref | None:
+    """Joins two references.
+
+    One access path stays a reference, with phis for its indices; different paths need a copy.
+    """
     if a.ty != b.ty or isinstance(a.ty, ListType) and isinstance(b.ty, ListType) and a.ty.is_plain != b.ty.is_plain:
         return None
     if (a.root, a.path) != (b.root, b.path):
@@ -177,6 +201,7 @@ def _aliases_of_copy(ref: Ref, movable: set[Root]) -> frozenset[Alias]:
 
 
 def instantiate(template: Value) -> Value:
+    """Returns the template with a new local in place of each placeholder."""
     match template:
         case Int(op=_Phi() as op) | Scalar(op=_Phi() as op):
             return replace(template, op=Local(op.ty))
@@ -196,7 +221,11 @@ def instantiate(template: Value) -> Value:
 
 
 def phi_copies(flow: Flow, template: Value, target: Value, value: Value | None) -> list[tuple[Local, Operand]]:
-    """The copies that give `target` this value. Without one, its locals get zeroes."""
+    """Returns the copies, as (destination, source), that give `target` the value of one incoming path.
+
+    `target` is the instance of `template`. `value` is None for a part that the path lacks, whose locals get zeroes.
+    Conversions, such as to a wider integer, are emitted at once.
+    """
     match template, target:
         case Int(op=_Phi()), Int(op=Local() as local):
             return [

@@ -1,4 +1,4 @@
-"""Which variables a function has, and after which statements each is still read."""
+"""Live-variable analysis: a backward dataflow pass over a function's syntax tree."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 
 def assigned(node: ast.AST) -> Iterator[str]:
-    """The names that a piece of syntax binds in its own scope."""
+    """Yields the names that a piece of syntax binds in its own scope."""
     match node:
         case ast.Name(ctx=ast.Store()):
             yield node.id
@@ -31,13 +31,18 @@ def _stored(*targets: ast.expr) -> set[str]:
 
 
 class Liveness:
+    """`names` has a function's local variables, and `after` has those that are live after each statement."""
+
     def __init__(self, function: ast.FunctionDef) -> None:
         self.names = set(assigned(function))
         self.after: dict[ast.stmt, set[str]] = {}
         self._block(function.body, set(), (set(), set()))
 
     def _block(self, body: list[ast.stmt], live: set[str], jumps: tuple[set[str], set[str]]) -> set[str]:
-        """Returns what is live before it. `jumps` has what is after a `break` and a `continue`."""
+        """Returns the variables that are live before `body`, given those that are live after it.
+
+        `jumps` has the variables that are live at the targets of `break` and of `continue`.
+        """
         for stmt in reversed(body):
             live = jumps[isinstance(stmt, ast.Continue)] if isinstance(stmt, ast.Break | ast.Continue) else live
             self.after[stmt] = live
@@ -45,6 +50,7 @@ class Liveness:
         return live
 
     def _before(self, stmt: ast.stmt, live: set[str], jumps: tuple[set[str], set[str]]) -> set[str]:
+        """Returns the variables that are live before one statement. A loop is iterated to its fixed point."""
         match stmt:
             case ast.Assign():
                 return live - _stored(*stmt.targets) | _read(stmt)

@@ -18,6 +18,7 @@ _LAST = integer(-1)
 
 
 def mutable_list(flow: Flow, value: Value, *, resizes: bool = False) -> Ref:
+    """Returns the value as a reference to a list that may be mutated or, with `resizes`, resized. Refuses any other."""
     value = expressions.unwrap(flow, value)
     advice = "give the variable a capacity, as in `items: rf.Bounded[list[int], 8] = []`"
     if isinstance(value, Items) and value.kind != "tuple":
@@ -43,7 +44,7 @@ def _before_growth(flow: Flow, value: Value) -> Ref:
 
 
 def _before_shift(flow: Flow, ref: Ref, first: Int, *, is_popped: bool = False) -> None:
-    """The elements from `first` on are about to move or go."""
+    """Tells alias analysis that the elements from the index `first` on are about to move or be removed."""
     aliases.before_overwrite(flow, ref.root, (*ref.steps, Int(None, first.lo, U64.hi)), is_popped=is_popped)
 
 
@@ -56,7 +57,7 @@ def _insert(flow: Flow, items: Value, index: Value, item: Value, /) -> Value:
     ref = _before_growth(flow, items)
     assert isinstance(ref.ty, ListType)
     stored = places.to_store(flow, item, ref, ref.ty.element)
-    # Unlike a slice's bound, CPython does not clamp an index beyond 63 bits.
+    # CPython raises for an index beyond `i64` here, although it clamps the bounds of a slice.
     integers.checked_operand(flow, numbers.as_int(flow, index), I64)
     at = integers.clamped(flow, sequences.normalized_index(flow, ref, index), ZERO, sequences.length(flow, ref))
     _before_shift(flow, ref, at)
@@ -94,6 +95,8 @@ def swap(flow: Flow, items: Value, a: Int, b: Int) -> Value:
 
 
 def _affix(op: str) -> Callable[..., Value]:
+    """Returns the implementation of `startswith` or `endswith`."""
+
     def test(flow: Flow, text: Text, affix: Value, /) -> Value:
         found = FALSE
         for part in affix.parts if isinstance(affix, Items) and affix.kind == "tuple" else [affix]:
@@ -106,6 +109,7 @@ def _affix(op: str) -> Callable[..., Value]:
 
 
 def _bits(flow: Flow, op: str, value: Int) -> Int:
+    """Applies a bit-counting operation to the integer's magnitude."""
     size = integers.absolute(flow, Int(value.op, value.lo, value.hi, is_wide=True))
     return Int(flow.op(op, U32, integers.operand(flow, size, U64)), 0, 64)
 

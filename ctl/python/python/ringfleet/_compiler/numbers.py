@@ -1,4 +1,4 @@
-"""Python's arithmetic on any numbers."""
+"""Python's arithmetic on ints, floats and bools, and on values that may be an int or a float."""
 
 from __future__ import annotations
 
@@ -42,6 +42,7 @@ def is_number(value: Value) -> bool:
 
 
 def number(flow: Flow, value: Value) -> Int | Float | IntOrFloat:
+    """Returns the value as a number: a bool or a numeric enum member is converted, and anything else is refused."""
     value = expressions.unwrap(flow, value)
     if isinstance(value, EnumMember) and is_number(value):
         value = expressions.member_value(flow, value)
@@ -53,7 +54,7 @@ def number(flow: Flow, value: Value) -> Int | Float | IntOrFloat:
 
 
 def for_each_type(flow: Flow, value: Value, then: Callable[[Int | Float], Value]) -> Value:
-    """Compiles `then` for each type that a number may have."""
+    """Compiles `then` for the number as an int and as a float, where it may be either, and joins the results."""
     it = number(flow, value)
     return (
         flow.branch(it.is_float, lambda: then(it.as_float), lambda: then(it.as_int))
@@ -63,7 +64,7 @@ def for_each_type(flow: Flow, value: Value, then: Callable[[Int | Float], Value]
 
 
 def as_int(flow: Flow, value: Value) -> Int:
-    """Where Python takes only an integer."""
+    """Returns the value where Python takes only an integer. A float is refused, and a possible float faults."""
     it = number(flow, value)
     if isinstance(it, IntOrFloat):
         flow.fault_if(it.is_float, "out_of_bounds")
@@ -87,7 +88,7 @@ def as_float(flow: Flow, value: Value) -> Float:
 
 
 def truncated(flow: Flow, value: Float) -> Int:
-    """`int(value)`"""
+    """Compiles `int(value)`, which faults for NaN and beyond the range of `i64`."""
     fits = (
         comparisons.ordered(flow, name, value, floating(end)) for name, end in (("Ge", -(2.0**63)), ("Lt", 2.0**63))
     )
@@ -146,6 +147,7 @@ def _float_binary(flow: Flow, name: str, a: Float, b: Float) -> Value:
 
 
 def call_library(flow: Flow, name: str, arguments: list[Value]) -> Value:
+    """Calls a numeric function of `src/library.rs`, with the arguments converted to its parameters' types."""
     program = library()["program"]
     function = next(it for it in program["functions"] if it["name"] == name)
     by_name: dict[str, Layout] = {"F64": F64, "I64": I64, "I128": I128}

@@ -62,7 +62,7 @@ def build(cls: type) -> bytes:
 
 @contextmanager
 def _deep_recursion() -> Iterator[None]:
-    """Each level of nesting in a handler takes about ten frames."""
+    """Raises the recursion limit, because each level of nesting in a handler takes about ten Python frames."""
     before = sys.getrecursionlimit()
     sys.setrecursionlimit(max(before, _RECURSION_LIMIT))
     try:
@@ -93,6 +93,7 @@ def _class_position(cls: type, field: str | None = None) -> list[Position]:
 
 
 def _compile(handler: Handler, state: RecordType, facts: ClassFacts) -> tuple[tuple[Source, int], Local, Local, Block]:
+    """Returns a handler's position, its parameters for the state and the message, and its body."""
     try:
         source, node = _sources.find(handler.function.__code__)
     except LookupError as error:
@@ -168,6 +169,7 @@ def _build(cls: type) -> bytes:
 
 
 def _site_position(program: Program, facts: ClassFacts, site: int) -> list[Position]:
+    """Returns the statement at a site that the IR's verifier has reported, if there is one."""
     for source in facts.lines:
         for node in ast.walk(source.tree):
             if isinstance(node, ast.stmt) and program.site(source, node.lineno) == site:
@@ -176,6 +178,7 @@ def _site_position(program: Program, facts: ClassFacts, site: int) -> list[Posit
 
 
 def _check_class(cls: type, facts: ClassFacts) -> None:
+    """Refuses what compiled code would ignore in the class or in its fields' classes, and notes their source lines."""
     for ty in within(record_type(cls)):
         if not isinstance(ty, RecordType | EnumType) or isinstance(ty, SummaryType):
             continue
@@ -191,7 +194,7 @@ def _check_class(cls: type, facts: ClassFacts) -> None:
 
 
 def _check_message(cls: type) -> int:
-    """Returns the bits of its combiner."""
+    """Checks a message's size and merged fields. Returns its combiner's bits, or 0 if no field merges."""
     ty, bits = record_type(cls), 0
     if size(ty) > _MESSAGE_BYTES_MAX:
         raise FieldError(
@@ -208,7 +211,7 @@ def _check_message(cls: type) -> int:
 
 
 def _tables_and_models(program: Program) -> list[Any]:
-    """The tables and models, in the order of their tags."""
+    """Returns each table and model that the program uses once, in the order of their tags."""
     by_name: dict[str, Any] = {}
     for it in (it for it in program.named if not isinstance(it, Topic)):
         if _table(program, by_name.setdefault(it.name, it)) != _table(program, it):
@@ -224,7 +227,11 @@ def _table(program: Program, it: Any) -> dict[str, object]:
 
 
 def _excerpts(facts: ClassFacts) -> dict[str, str]:
-    """Only the classes and functions that are used, at their lines. The rest of a script may hold secrets."""
+    """Returns the source that a package carries, by file name.
+
+    Only the classes and functions in use are kept, at their line numbers, because the rest of a script may hold
+    secrets.
+    """
     excerpts = {}
     for source, ranges in facts.lines.items():
         used = {line for first, last in ranges for line in range(first, last + 1)}

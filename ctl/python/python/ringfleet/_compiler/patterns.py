@@ -1,4 +1,4 @@
-"""The statement `match`."""
+"""Compiles the `match` statement to a sequence of tests, each of which jumps to the next case if it fails."""
 
 from __future__ import annotations
 
@@ -31,11 +31,12 @@ def match(flow: Flow, stmt: ast.Match, end: Label) -> Value:
 
 
 def _require(flow: Flow, condition: Bool, failed: Label) -> None:
+    """Jumps to `failed` unless the condition holds."""
     flow.branch(condition, lambda: NONE, lambda: flow.leave(failed))
 
 
 def _bindings(flow: Flow, pattern: ast.pattern, value: Value, failed: Label) -> list[tuple[str, Value]]:
-    """Leaves to `failed` unless the value matches."""
+    """Compiles a pattern's tests, which jump to `failed`. Returns the names that it captures, with their values."""
     with flow.at(pattern):
         match pattern:
             case ast.MatchValue():
@@ -75,6 +76,7 @@ def _alternatives(flow: Flow, pattern: ast.MatchOr, value: Value, matched: Label
 def _parts(
     flow: Flow, pattern: ast.MatchSequence | ast.MatchClass, value: Value, failed: Label
 ) -> list[tuple[ast.pattern, Value]]:
+    """Tests the length or the class of the value, and returns each subpattern with the part that it must match."""
     if isinstance(pattern, ast.MatchSequence):
         if (
             any(isinstance(it, ast.MatchStar) for it in pattern.patterns)

@@ -1,4 +1,4 @@
-"""Reads, writes and builds the memory of records and lists."""
+"""Loads, stores and conversions for the memory of records and lists. A *place* is the IR's lvalue."""
 
 from __future__ import annotations
 
@@ -50,6 +50,7 @@ if TYPE_CHECKING:
 
 
 def place(flow: Flow, ref: Ref, *more: str | Int) -> dict[str, object]:
+    """Returns the IR place of the referenced object, or of its part `more`."""
     ty, steps = ref.root.local.ty, list[object]()
     for step in (*ref.steps, *more):
         if isinstance(step, str):
@@ -68,13 +69,13 @@ def copy_of(flow: Flow, ref: Ref) -> Local:
 
 
 def operand_of(flow: Flow, ref: Ref) -> Local:
-    """The whole object, for the next statement."""
+    """Returns a local with the whole object. The local may be the object itself, so use it in the next statement."""
     aliases.check_read(flow, ref)
     return ref.root.local if ref.root.kind in ("local", "constant") and not ref.steps else copy_of(flow, ref)
 
 
 def value_of(flow: Flow, op: Local, kind: RootKind = "local") -> Value:
-    """What Python sees in a local."""
+    """Returns the abstract value of a local, with all the range of its type. A float is widened to 64 bits."""
     match ty := op.ty:
         case IntType():
             lo, hi = limits(is_wide=True) if ty == I128 else (ty.lo, ty.hi)
@@ -95,7 +96,10 @@ def _part_type(ref: Ref, step: str | Int) -> Layout:
 
 
 def read(flow: Flow, ref: Ref, step: str | Int) -> Value:
-    """A field, or the element at an index that is not negative if it is valid."""
+    """Loads a field or an element, or returns a reference if that is a record or list.
+
+    The index is already normalised, so a negative one is out of bounds.
+    """
     ty = _part_type(ref, step)
     if not isinstance(ty, ListType | RecordType):
         aliases.check_read(flow, ref, step if isinstance(step, str) else None)
@@ -106,6 +110,7 @@ def read(flow: Flow, ref: Ref, step: str | Int) -> Value:
 
 
 def checked_index(flow: Flow, ref: Ref, index: Int) -> Int:
+    """Emits a bounds check unless the interval proves it needless. Returns the index, narrowed to the capacity."""
     assert isinstance(ref.ty, ListType)
     last = ref.ty.capacity - 1
     if index.hi < 0 or index.lo > last:
@@ -116,6 +121,7 @@ def checked_index(flow: Flow, ref: Ref, index: Int) -> Int:
 
 
 def write(flow: Flow, ref: Ref, step: str | Int, value: Value) -> None:
+    """Stores a value in a field or an element, converted to its type."""
     ty = _part_type(ref, step)
     aliases.before_mutation(flow, ref)
     is_larger = isinstance(value, Text) and isinstance(ty, TextType) and value.capacity > ty.capacity
@@ -123,7 +129,7 @@ def write(flow: Flow, ref: Ref, step: str | Int, value: Value) -> None:
     if is_larger and isinstance(ref.ty, ListType) and ref.ty.is_inferred:
         flow.refuse(f"this may not fit {describe(ty)}; annotate the list, as in `items: rf.Fixed[list[TYPE], 8] = ...`")
     if isinstance(value, Ref) and value.root.initializer and not value.steps and value.ty == ty:
-        # Nothing else can read the new record, so it is built where it goes.
+        # Copy elision: nothing else can read the new record, so it is built at its destination.
         block, stored = value.root.initializer
         block.items.clear()
         if any(isinstance(it, RecordType) for it in list(within(ty))[1:]):
@@ -136,7 +142,7 @@ def write(flow: Flow, ref: Ref, step: str | Int, value: Value) -> None:
 
 
 def to_field(flow: Flow, value: Value, ty: Layout, into: RootKind) -> Operand:
-    """The value as a record's field holds it."""
+    """Converts a value for a record's field. Unlike an element, a field takes a copy of a list in CPython too."""
     value = expressions.unwrap(flow, value)
     if not isinstance(ty, ListType) or kind_name(value) != "list":
         return converted(flow, value, ty, into)
@@ -149,13 +155,18 @@ def to_field(flow: Flow, value: Value, ty: Layout, into: RootKind) -> Operand:
 
 
 def to_store(flow: Flow, value: Value, into: Ref, ty: Layout) -> Operand:
+    """Converts a value for a field or an element of `into`, whose type is `ty`."""
     if isinstance(into.ty, RecordType):
         return to_field(flow, value, ty, into.root.kind)
     return converted(flow, value, ty, into.root.kind, is_plain=isinstance(into.ty, ListType) and into.ty.is_plain)
 
 
 def converted(flow: Flow, value: Value, ty: Layout, into: RootKind = "local", *, is_plain: bool = False) -> Operand:
-    """The value as memory of this type holds it. An element of a plain list must keep its Python type."""
+    """Returns the value as an operand of type `ty`, with a fault where it does not fit.
+
+    Refuses a value that cannot be converted. With `is_plain`, the destination is an element of an ordinary Python list,
+    where CPython would not turn an int into a float.
+    """
     value = expressions.unwrap(flow, value)
     if isinstance(ty, IntType) and numbers.is_number(value) and not isinstance(value, Float):
         return integers.checked_operand(flow, numbers.as_int(flow, value), ty)
@@ -197,10 +208,11 @@ def concatenated_text(flow: Flow, ty: TextType, *parts: Text) -> Local:
 
 
 def _stored_float(flow: Flow, value: Float, ty: FloatType) -> Operand:
+    """Returns a float for storage: NaN is canonical, and a finite value that overflows `f32` faults."""
     if ty == F64:
         return value.op if isinstance(value.op, Const) else flow.op("Canon", ty, value.op)
     single = flow.op("Cast", F32, value.op)
-    # From here on, a double rounds to infinity.
+    # `too_large` is the least double that rounds to infinity as an `f32`.
     size, too_large = numbers.absolute(flow, value), floating(2.0**128 - 2.0**103)
     is_large, is_finite = (
         comparisons.ordered(flow, "Ge", size, too_large),
@@ -213,7 +225,7 @@ def _stored_float(flow: Flow, value: Float, ty: FloatType) -> Operand:
 def converted_all(
     flow: Flow, values: Sequence[Value], types: Sequence[Layout], into: RootKind, is_plain: bool
 ) -> list[Operand]:
-    # They are held, so that an object that stands twice among them is seen to be shared.
+    # The values are pinned, so that alias analysis sees an object that occurs twice among them.
     keys = [flow.pin(value) for value in values]
     return [converted(flow, flow.unpin(key), ty, into, is_plain=is_plain) for key, ty in zip(keys, types, strict=True)]
 
@@ -236,6 +248,7 @@ def _list_of(flow: Flow, parts: Sequence[Value], ty: ListType, into: RootKind) -
 
 
 def _converted_list(flow: Flow, source: Ref, ty: ListType) -> Local:
+    """Emits a loop that copies a list into a new one of another type, and returns the new list's local."""
     result = Ref(Root(flow.assign(Local(ty), {"Use": zeroes(ty)}), "local"), (), ty)
     length = sequences.length(flow, source)
     if ty.is_fixed:
@@ -259,10 +272,12 @@ def _converted_list(flow: Flow, source: Ref, ty: ListType) -> Local:
 
 
 def list_op(flow: Flow, ref: Ref, op: str, *arguments: Operand) -> None:
+    """Emits an operation on a bounded list, such as `Insert` or `Remove`."""
     flow.emit({"Bounded": {"op": op, "on": place(flow, ref), "args": list(arguments), "to": None}})
 
 
 def new_record(flow: Flow, ty: RecordType, fields: dict[str, Operand]) -> Ref:
+    """Builds a record. Its statement gets a block of its own, which `write` may empty to elide the copy."""
     stored = {"Aggregate": [fields[name] if name else zeroes(slot) for name, slot in ty.slots]}
     local = flow.assign(Local(ty), stored)
     block = Block([flow.block.items.pop()])
@@ -275,7 +290,7 @@ def new_list(flow: Flow, value: Value, ty: ListType) -> Ref:
 
 
 def element_type(values: Sequence[Value]) -> Layout | None:
-    """The type of a plain list's elements, if one holds all of these unchanged."""
+    """Returns an element type that holds all these values without changing their Python types, or None."""
     first = values[0] if values else None
     if isinstance(first, IntOrFloat) or any(type(value) is not type(first) for value in values):
         return None
@@ -302,20 +317,20 @@ def element_type(values: Sequence[Value]) -> Layout | None:
 
 
 def variable_type(ty: Layout) -> Layout:
-    """The type of an annotated variable, which unlike a field converts nothing."""
+    """Returns the type that an annotation gives a variable. Unlike a field, a variable does not narrow numbers."""
     if isinstance(ty, ListType):
         return replace(ty, element=variable_type(ty.element), is_plain=True)
     return F64 if ty == F32 else I128 if ty == U64 else I64 if isinstance(ty, IntType) else ty
 
 
 def frozen(value: Value) -> Value:
-    """A list display that is not put into memory, and so cannot be changed."""
+    """Marks the list displays in a value as immutable, because they get no memory that a mutation could change."""
     if isinstance(value, Items):
         return Items(tuple(map(frozen, value.parts)), "tuple" if value.kind == "tuple" else "frozen")
     return value
 
 
 def popped(flow: Flow, ref: Ref) -> Ref:
-    """An element that is about to leave its list."""
+    """Returns a copy of an element that is about to be removed from its list."""
     aliases.check_read(flow, ref)
     return Ref(Root(copy_of(flow, ref), "local", is_popped=True), (), ref.ty, aliases.aliases_within(ref))

@@ -1,10 +1,14 @@
-"""Builtins in the subset of handlers. They are inlined and never run, and their faults get the caller's line."""
+"""Builtins written in the Python subset of handlers.
+
+They are inlined and never run, and their faults get the caller's line. A function whose body is only a docstring is an
+intrinsic, which `builtin.py` compiles.
+"""
 
 import math
 import sys
 from typing import Any
 
-# Up to here, every integer is a float.
+# Every integer up to this magnitude is exactly a float.
 EXACT = 1 << 53
 COMPENSATES_INTS = sys.version_info >= (3, 14)
 
@@ -14,22 +18,23 @@ def library(name: str, *arguments: Any) -> Any:
 
 
 def instruction(name: str, *arguments: float) -> Any:
-    """An operation of the IR on floats."""
+    """Applies an operation of the IR to floats."""
 
 
 def is_float(number: Any) -> Any:
-    """Whether a number is a float."""
+    """Returns whether a number is a float."""
 
 
 def byte_count(text: str) -> Any:
-    """Of its UTF-8."""
+    """Returns the length of a string's UTF-8."""
 
 
 def byte_at(text: str, at: int) -> Any:
-    """Of its UTF-8."""
+    """Returns one byte of a string's UTF-8."""
 
 
 def divide_ints(a: int, b: int) -> Any:
+    """`a / b`, correctly rounded also where an operand is not exactly a float."""
     if -EXACT <= a <= EXACT and -EXACT <= b <= EXACT or b == 0:
         return float(a) / float(b)
     return library("divide_ints", a, b)
@@ -133,6 +138,7 @@ def cos(x: float, /) -> Any:
 
 
 def characters(text: str) -> int:
+    """`len(text)`: counts the bytes that are not UTF-8 continuation bytes."""
     found = 0
     for at in range(byte_count(text)):
         found += byte_at(text, at) & 0xC0 != 0x80
@@ -140,13 +146,14 @@ def characters(text: str) -> int:
 
 
 def total(items: Any, result: Any) -> Any:
+    """`sum` before Python 3.12."""
     for item in items:
         result = result + item
     return result
 
 
 def compensated_total(items: Any, result: Any) -> Any:
-    """From 3.12 on, CPython keeps the errors of adding floats to a float, and adds them at the end."""
+    """`sum` from Python 3.12 on, which adds floats by Neumaier's compensated summation."""
     error = 0.0
     for item in items:
         new = result + item
@@ -172,6 +179,7 @@ def some(items: Any, /) -> bool:
 
 
 def extreme(items: Any, key: Any, is_max: bool, has_default: bool, default: Any) -> Any:
+    """`min` and `max`."""
     best = best_rank = None
     for item in items:
         rank = item if key is None else key(item)
@@ -187,7 +195,7 @@ def extreme(items: Any, key: Any, is_max: bool, has_default: bool, default: Any)
 
 
 def unwrap(value: Any) -> Any:
-    """A value that is not None."""
+    """Returns an optional's value, and faults if that is None."""
 
 
 def contains(items: Any, wanted: Any) -> bool:
@@ -230,7 +238,7 @@ def swap(items: Any, a: int, b: int) -> None:
 
 
 def call_without_effects(key: Any, item: Any) -> None:
-    """A sort calls its key more often than CPython does."""
+    """Refuses a key function with side effects, because `sort` calls the key more often than CPython does."""
 
 
 def reverse(items: Any, /) -> None:
@@ -239,7 +247,7 @@ def reverse(items: Any, /) -> None:
 
 
 def sort(items: Any, /, *, key: Any = None, reverse: bool = False) -> None:
-    """By insertion, which is stable."""
+    """Insertion sort, which is stable like CPython's sort."""
     for end in range(len(items)):
         if key is not None:
             call_without_effects(key, items[end])
@@ -255,6 +263,7 @@ def sort(items: Any, /, *, key: Any = None, reverse: bool = False) -> None:
 
 
 def in_order(items: Any, /, *, key: Any = None, reverse: bool = False) -> Any:
+    """`sorted`."""
     result = list(items)
     if result:
         sort(result, key=key, reverse=reverse)

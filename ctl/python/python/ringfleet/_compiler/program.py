@@ -1,4 +1,8 @@
-"""Numbers the types, constants, locals and blocks of a program, and links the library into it."""
+"""Serialises a program: interns its types and constants, numbers its locals and blocks, and links the library.
+
+The library is compiled Rust (`src/library.rs`). It has each kind of summary once, as a template whose settings are
+marker numbers. Linking instantiates a template by replacing the markers with a summary's own settings.
+"""
 
 from __future__ import annotations
 
@@ -27,11 +31,13 @@ from .ir import Block, Const, LibraryFunction, Local, LocalId, MessageId, Resour
 
 
 def _template(ty: SummaryType) -> str:
+    """Returns the name of the template of this summary's kind, such as `top_37_1592590337_1592590338`."""
     name: str = library()["summaries"][ty.name.partition("_")[0]]["template"]
     return name
 
 
 def _first_field(program: Any, ty: int) -> str | None:
+    """Returns the name of a struct's first field, which for a summary is the summary's name, or None."""
     described = program["types"][ty]
     fields = described.get("Struct", {}).get("fields") if isinstance(described, dict) else None
     return fields[0]["name"] if fields else None
@@ -39,7 +45,7 @@ def _first_field(program: Any, ty: int) -> str | None:
 
 @cache
 def summary_function(ty: SummaryType, method: str) -> int:
-    """The position of a method in the library."""
+    """Returns the index in the library of the template's function for this method."""
     program = library()["program"]
     named = (at for at, it in enumerate(program["functions"]) if it["name"].endswith(f"summary_{method}"))
     return next(
@@ -48,7 +54,7 @@ def summary_function(ty: SummaryType, method: str) -> int:
 
 
 def _with_settings(constant: Any, ty: SummaryType) -> Any:
-    """A number of the template's name becomes the one at its place in the summary's."""
+    """Returns the summary's own setting if the constant is one of the template's markers, or else the constant."""
     numbers = ([list(int(it).to_bytes(8, "little")) for it in name.split("_")[1:]] for name in (_template(ty), ty.name))
     pairs = zip(*numbers, strict=True)
     return next((constant | {"bytes": own} for marker, own in pairs if marker == constant["bytes"]), constant)
@@ -63,7 +69,7 @@ def _statements(block: Block) -> Iterator[Stmt]:
 
 
 class Program:
-    """`sources` are the files of its statements. The first is that of the class."""
+    """The tables of a program. `sources` are the files of its statements, beginning with that of the actor class."""
 
     def __init__(self, sources: list[Source]) -> None:
         self.files = [sources[0].name, *sorted({source.name for source in sources} - {sources[0].name})]
@@ -72,7 +78,7 @@ class Program:
         self.messages: list[dict[str, object]] = []
         self.classes: dict[type, int] = {}
         self.named: list[Topic[Any] | SharedTable[Any] | Model] = []
-        # A program knows a file only if a function is from it.
+        # The IR names files only in function headers, so each further file gets an empty function.
         self.functions: list[object] = [self._header("inlined", file, 0) | {"blocks": [[]]} for file in self.files[1:]]
         self._positions: dict[object, int] = {}
         self._locals: dict[Local, int] = {}
@@ -80,6 +86,7 @@ class Program:
         self._bodies: list[list[object]] = []
 
     def _intern(self, table: list[object], entry: object) -> int:
+        """Returns the index of the entry in the table, and appends the entry if it is new."""
         key = (id(table), json.dumps(entry))
         if key not in self._positions:
             self._positions[key] = len(table)
@@ -122,6 +129,7 @@ class Program:
         return self.classes[cls]
 
     def site(self, source: Source, line: int) -> int:
+        """Returns a source position as the IR encodes it: the file's index above 24 bits of the line."""
         return self.files.index(source.name) << 24 | line
 
     @staticmethod
@@ -129,7 +137,7 @@ class Program:
         return {"name": name, "file": file, "line": line, "locals": [], "params": 0, "gives": None}
 
     def add_handler(self, name: str, site: tuple[Source, int], state: Local, message: Local, body: Block) -> int:
-        """Returns the position of its function."""
+        """Serialises a handler, and returns the index of its function."""
         self._locals, self._blocks, self._bodies = {state: 0, message: 1}, {}, []
         self._json(body)
         kinds = {state: ("RefMut", "self"), message: ("Ref", "m")}
@@ -141,6 +149,7 @@ class Program:
         return len(self.functions) - 1
 
     def _json(self, it: object) -> object:
+        """Returns a part of a statement with each object of `ir.py` replaced by its index."""
         match it:
             case dict():
                 return {key: self._json(value) for key, value in it.items()}
@@ -173,6 +182,7 @@ class Program:
         return it
 
     def _link(self, position: int, summary: SummaryType | None = None) -> int:
+        """Copies a function of the library into the program, once, and returns its index there."""
         if (summary, position) not in self._positions:
             function = self._relocated(library()["program"]["functions"][position], "", summary)
             self._positions[summary, position] = len(self.functions)
@@ -180,7 +190,10 @@ class Program:
         return self._positions[summary, position]
 
     def _relocated(self, it: Any, key: str, summary: SummaryType | None) -> Any:
-        """A part of the library, which stands under `key`, with this program's positions."""
+        """Returns a part of the library with its type, constant and function indices translated to this program's.
+
+        `key` is the JSON key under which the part stands, and tells which table an integer indexes.
+        """
         program = library()["program"]
         if isinstance(it, dict):
             return {name: self._relocated(value, name, summary) for name, value in it.items()}

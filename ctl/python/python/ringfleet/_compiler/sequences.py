@@ -37,9 +37,9 @@ from .values import (
 if TYPE_CHECKING:
     from .flow import Flow, Label
 
-# The iterations of all loops of one invocation.
+# The most iterations that all loops of one invocation may take together.
 FUEL = 1 << 16
-# A longer tuple is not unrolled if its parts have one type.
+# A loop over a longer tuple is not unrolled, provided that the tuple fits an array.
 _UNROLLED_MAX = 8
 
 
@@ -85,7 +85,7 @@ def length(flow: Flow, value: Value) -> Int:
 
 
 def new_range(flow: Flow, start: Int, stop: Int, step: Int) -> Lazy:
-    """Its parts are the first number, how many there are, the step, and the end."""
+    """Returns a lazy range, whose parts are its start, its length, its step and its stop."""
 
     def steps(low: Int, high: Int, size: Int) -> Int:
         span = integers.binary(flow, "Sub", integers.min_max(flow, "Max", high, low), low)
@@ -107,7 +107,7 @@ def new_range(flow: Flow, start: Int, stop: Int, step: Int) -> Lazy:
 
 
 def element(flow: Flow, value: Value, at: Int) -> Value:
-    """At an index that is not negative if it is valid. Ranges and iterators take only valid ones."""
+    """Returns the element at a normalised index. For a range or an iterator, the caller guarantees the bounds."""
     match value := expressions.unwrap(flow, value):
         case Ref():
             return places.read(flow, value, at)
@@ -129,6 +129,7 @@ def element(flow: Flow, value: Value, at: Int) -> Value:
 
 
 def _fits_array(items: Items) -> bool:
+    """Returns whether the items are scalars of one type, which can be stored as a lookup table."""
     return (
         bool(items.parts)
         and isinstance(items.parts[0], Int | Float | Bool | EnumMember)
@@ -137,6 +138,7 @@ def _fits_array(items: Items) -> bool:
 
 
 def _item_at(flow: Flow, items: Items, at: Int) -> Value:
+    """Indexes a tuple or list display: through an array if the items fit one, or else by comparing the index."""
     if at.known is None and _fits_array(items) and (ty := places.element_type(items.parts)):
         array = ListType(ty, len(items.parts), is_fixed=True)
         found = places.read(flow, places.new_list(flow, replace(items, kind="list"), array), at)
@@ -151,7 +153,7 @@ def _item_at(flow: Flow, items: Items, at: Int) -> Value:
 
 
 def lookup(flow: Flow, key: Value, cases: Sequence[tuple[Value, Value]], otherwise: Callable[[], Value]) -> Value:
-    """The value of the first case that equals the key."""
+    """Compiles a switch: returns the value of the first case that equals the key, or else that of `otherwise`."""
 
     def chain(found: Label) -> Value:
         for case, value in cases:
@@ -162,7 +164,7 @@ def lookup(flow: Flow, key: Value, cases: Sequence[tuple[Value, Value]], otherwi
 
 
 def normalized_index(flow: Flow, value: Value, index: Value) -> Int:
-    """Counts a negative index from the end."""
+    """Returns the index with the sequence's length added if it is negative, without a branch."""
     at = numbers.as_int(flow, index)
     integers.check_size(flow, at)
     if at.lo >= 0:
@@ -209,7 +211,10 @@ def sliced(flow: Flow, value: Value, bounds: list[Value]) -> Value:
 
 
 def counted_loop(flow: Flow, end: Callable[[], Int], most: int, body: Callable[[Int], object]) -> None:
-    """A loop from 0, in the form whose bounds `kernels/ir/src/analysis/ranges.rs` finds."""
+    """Compiles a loop whose index runs from 0 to `end()`, which is evaluated before each iteration.
+
+    `most` bounds the trip count. The loop has the form whose bounds `kernels/ir/src/analysis/ranges.rs` recognises.
+    """
     counter = flow.assign(Local(USIZE), {"Use": const(USIZE, 0)})
 
     def head() -> Bool:
@@ -229,6 +234,7 @@ def counted_loop(flow: Flow, end: Callable[[], Int], most: int, body: Callable[[
 
 
 def iterate(flow: Flow, value: Value, body: Callable[[Value], object]) -> None:
+    """Compiles `body` for each element of the value, as a loop or unrolled."""
     value = expressions.as_sequence(flow, expressions.unwrap(flow, value))
     if isinstance(value, Lazy) and value.kind == "generator":
         return _generate(flow, value, body)
@@ -241,7 +247,7 @@ def iterate(flow: Flow, value: Value, body: Callable[[Value], object]) -> None:
         finally:
             flow.trip_counts.pop()
     else:
-        # A list may grow or shrink meanwhile.
+        # The length is read in each iteration, because the body may resize the list.
         counted_loop(
             flow,
             lambda: length(flow, flow.usable(flow.variables[key])),
@@ -252,6 +258,7 @@ def iterate(flow: Flow, value: Value, body: Callable[[Value], object]) -> None:
 
 
 def _unrolls(value: Value) -> bool:
+    """Returns whether a loop over the value is unrolled, which lets its elements differ in type."""
     if isinstance(value, Lazy):
         return any(map(_unrolls, value.parts))
     return isinstance(value, Items) and (len(value.parts) <= _UNROLLED_MAX or not _fits_array(value))
@@ -259,17 +266,19 @@ def _unrolls(value: Value) -> bool:
 
 @contextmanager
 def scope(flow: Flow, parent: Frame, node: ast.expr, names: set[str]) -> Iterator[Frame]:
-    """The variables of a comprehension or lambda."""
+    """Yields the frame of a comprehension or lambda, and removes the frame's variables afterwards."""
     frame = Frame(next(flow.serials), parent.function, parent.source, node, names, parent.is_prelude, parent)
     yield frame
     flow.end_scope(frame.serial)
 
 
 def generator(flow: Flow, node: ast.GeneratorExp | ast.ListComp) -> Lazy:
+    """Returns a lazy generator. As in CPython, its outermost iterable is evaluated at once."""
     return Lazy("generator", (expressions.iterable(flow, node.generators[0].iter),), (node, flow.frame))
 
 
 def _generate(flow: Flow, lazy: Lazy, body: Callable[[Value], object]) -> None:
+    """Compiles a generator's clauses as nested loops, with `body` inlined where the generator yields."""
     node, parent = lazy.code
     names = {name for clause in node.generators for name in assigned(clause.target)}
 
@@ -303,7 +312,10 @@ def _generate(flow: Flow, lazy: Lazy, body: Callable[[Value], object]) -> None:
 
 
 def collect(flow: Flow, produce: Callable[[Callable[[Value], object]], object], least: int = 1) -> Value:
-    """A new list of what `produce` passes on. A first run finds its type and its capacity."""
+    """Returns a new list of the items that `produce` passes to its callback.
+
+    A dry run finds the element type, and the capacity from the trip counts of the loops around the callback.
+    """
     found: list[Value] = []
     depth, capacity = len(flow.trip_counts), least
 
@@ -345,7 +357,7 @@ def concatenated(flow: Flow, a: Value, b: Value) -> Value:
 
 
 def to_list(flow: Flow, value: Value) -> Value:
-    """`list(value)`"""
+    """Compiles `list(value)`."""
     if isinstance(value, Items):
         return Items(tuple(map(places.frozen, value.parts)), "list")
     return collect(flow, lambda add: iterate(flow, value, add))

@@ -1,4 +1,4 @@
-"""Statements."""
+"""Compiles statements, and assignment to variables, fields and elements."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def block(flow: Flow, body: list[ast.stmt]) -> Value:
 
 
 def _kill_dead_variables(flow: Flow, stmt: ast.stmt) -> None:
-    """Ends the variables that nothing reads after this statement, so that no path copies them."""
+    """Marks the variables that are not live after this statement as dead, so that they need no phi."""
     frame = flow.frame
     assert frame.liveness
     for name in frame.names - frame.liveness.after[stmt]:
@@ -54,7 +54,7 @@ def _statement(flow: Flow, stmt: ast.stmt) -> None:
         case ast.Expr():
             expressions.evaluate(flow, stmt.value)
         case ast.Assign(targets=[ast.Tuple() as names], value=ast.Tuple() as parts):
-            # No tuple remains, so the lists among its parts may be changed.
+            # In `a, b = x, y` no tuple outlives the statement, so the lists among its parts need not be frozen.
             assign(flow, names, Items(tuple(expressions.evaluate_all(flow, parts.elts))))
         case ast.Assign():
             value = expressions.evaluate(flow, stmt.value)
@@ -104,6 +104,7 @@ def _fail(flow: Flow) -> NoReturn:
 
 
 def _loop(flow: Flow, stmt: ast.For | ast.While, end: Label) -> Value:
+    """Compiles a `for` or `while` with its `else`. `end` is the target of `break`."""
     frame = flow.frame
 
     def body(again: Label) -> Value:
@@ -132,7 +133,10 @@ def _loop(flow: Flow, stmt: ast.For | ast.While, end: Label) -> Value:
 
 
 def materialized(flow: Flow, value: Value) -> Value:
-    """A value as a variable holds it."""
+    """Returns a temporary as a variable holds it.
+
+    A list display gets memory, a new record's copy can no longer be elided, and a literal must fit 64 bits.
+    """
     if isinstance(value, Items) and value.kind == "list":
         element = places.element_type(value.parts)
         value = (
@@ -149,6 +153,7 @@ def materialized(flow: Flow, value: Value) -> Value:
 
 
 def _is_new_list(flow: Flow, node: ast.expr) -> bool:
+    """Returns whether the expression, if it gives a list, gives one to which nothing else refers."""
     match node:
         case ast.Call(func=ast.Name() as name):
             return expressions.evaluate(flow, name) in (Static(list), Static(sorted))
@@ -158,7 +163,10 @@ def _is_new_list(flow: Flow, node: ast.expr) -> bool:
 
 
 def _annotated(flow: Flow, annotation: ast.expr, node: ast.expr) -> Value:
-    """An annotation gives a new list its capacity. CPython ignores it, so it does nothing else."""
+    """Compiles the value of an annotated assignment.
+
+    The annotation gives a new list its type and capacity. It has no other effect, because CPython ignores it.
+    """
     value = expressions.evaluate(flow, node)
     if kind_name(value) != "list" or not _is_new_list(flow, node):
         return value
@@ -202,7 +210,7 @@ def _unpacked(flow: Flow, value: Value, count: int) -> list[Value]:
 
 
 def _assignment_target(flow: Flow, target: ast.expr) -> tuple[Ref, str | Value]:
-    """The object that an assignment changes, and its field or index."""
+    """Returns the object that an assignment mutates, and the field's name or the element's index."""
     if isinstance(target, ast.Attribute):
         owner = expressions.unwrap(flow, expressions.evaluate(flow, target.value))
         if not isinstance(owner, Ref) or not isinstance(owner.ty, RecordType):

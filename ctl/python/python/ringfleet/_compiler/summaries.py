@@ -1,4 +1,4 @@
-"""The methods of windows and sketches. They are calls of the library's templates, which `program.py` gives their settings."""
+"""Compiles the methods of windows and sketches to calls of the library's templates, which `program.py` instantiates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What the compiler knows of a Python value. Numbers and strings never change; a `Ref` names memory that may."""
+"""Abstract values: what the compiler knows of a Python object.
+
+Numbers and strings are immutable, so they are plain operands. Records and lists are mutable, so a `Ref` names their
+memory.
+"""
 
 from __future__ import annotations
 
@@ -26,9 +30,10 @@ from .ir import Block, Const, Local, Operand, const
 
 @dataclass(frozen=True)
 class Int:
-    """It lies from `lo` to `hi`. It `is_wide` if a `u64` has gone into it; it then overflows at 2**64, not 2**63.
+    """An integer in the interval from `lo` to `hi`, inclusive. A constant needs no operand.
 
-    A constant has no operand. One that `is_literal` was written as a constant expression, and may have any size.
+    An integer `is_wide` if it derives from a `u64`; it then overflows at 2**64 instead of 2**63. It `is_literal` if the
+    source wrote it as a constant expression, which may have any size.
     """
 
     op: Operand | None
@@ -44,6 +49,8 @@ class Int:
 
 @dataclass(frozen=True)
 class Scalar:
+    """An immutable value other than an integer. `known` is its Python value if it is a constant, or else None."""
+
     op: Operand
 
     @property
@@ -67,7 +74,7 @@ class Text(Scalar):
 
 
 class EnumMember(Scalar):
-    """Of an enum."""
+    """A member of an enum."""
 
     @property
     def ty(self) -> EnumType:
@@ -77,7 +84,7 @@ class EnumMember(Scalar):
 
 @dataclass(frozen=True)
 class IntOrFloat:
-    """An int on some paths and a float on others, like `max(x, 0)`."""
+    """A tagged union: an int on some paths and a float on others, like `max(x, 0)`."""
 
     is_float: Bool
     as_int: Int
@@ -86,7 +93,7 @@ class IntOrFloat:
 
 @dataclass(frozen=True)
 class Maybe:
-    """On some paths it is None, or with `is_unbound` a variable that was not assigned."""
+    """An optional value. Where `is_absent` holds, it is None or, with `is_unbound`, an unassigned variable."""
 
     is_absent: Bool
     value: Value
@@ -95,7 +102,10 @@ class Maybe:
 
 @dataclass(frozen=True)
 class Items:
-    """A tuple, a list display that is not in memory yet, or a list that may not be changed."""
+    """A sequence whose elements the compiler tracks one by one, instead of in memory.
+
+    The kind "list" is a list display that is not stored yet, and "frozen" is a list that must not be mutated.
+    """
 
     parts: tuple[Value, ...]
     kind: Literal["tuple", "list", "frozen"] = "tuple"
@@ -103,7 +113,10 @@ class Items:
 
 @dataclass(frozen=True)
 class Lazy:
-    """What can only be iterated. `code` is the syntax of a generator or lambda, and its frame."""
+    """An iterator or a lambda, which is expanded where it is used.
+
+    For a generator or lambda, `code` holds the syntax and the defining frame.
+    """
 
     kind: Literal["range", "enumerate", "zip", "reversed", "generator", "lambda"]
     parts: tuple[Value, ...]
@@ -115,22 +128,29 @@ RootKind: TypeAlias = Literal["state", "local", "message", "constant"]
 
 @dataclass(eq=False)
 class Root:
-    """Memory. While a new record has no name, `made` has the statement that builds it, and its value."""
+    """A local that holds a record or list, into which references point.
+
+    While a new record is still a temporary, `initializer` holds the block that builds it and the value that the block
+    stores. `places.write` uses them to build the record at its destination (copy elision).
+    """
 
     local: Local
     kind: RootKind
     initializer: tuple[Block, object] | None = None
-    # Whether it has come out of a list, where it may have stood twice.
+    # Whether the object was popped from a list, which may still hold the same object at another index.
     is_popped: bool = False
 
 
-# The names of fields, with None for any element.
+# An access path from a root: field names, with None for any element of a list.
 Path: TypeAlias = tuple[str | None, ...]
 
 
 @dataclass(frozen=True)
 class Alias:
-    """In CPython, the object at `path` of the root may also be in memory of the kind `other`."""
+    """A may-alias fact: in CPython, the object at `path` may also be stored in memory of the kind `other`.
+
+    The alias `is_stale` once that other memory may have been mutated, so that the two copies may differ.
+    """
 
     path: Path
     ty: Layout
@@ -140,7 +160,7 @@ class Alias:
 
 @dataclass(frozen=True)
 class Ref:
-    """A record or list."""
+    """A reference to a record or list: a root, and the fields and indices that lead from there."""
 
     root: Root
     steps: tuple[str | Int, ...]
@@ -167,14 +187,14 @@ class Static:
 
 @dataclass(frozen=True)
 class TableRows:
-    """Of a shared table."""
+    """The rows of a shared table, as `ctx.table` returns them."""
 
     table: Any
 
 
 @dataclass(frozen=True)
 class Unusable:
-    """Using it is refused."""
+    """A poison value: a variable may hold it, but any use is refused with `cause`."""
 
     cause: str
 
@@ -210,16 +230,17 @@ def text(value: str) -> Text:
 
 
 def limits(is_wide: bool) -> tuple[int, int]:
+    """Returns the bounds beyond which an integer overflows."""
     return I64.lo, U64.hi if is_wide else I64.hi
 
 
 def machine_type(lo: int, hi: int) -> IntType:
-    """The cheapest type for these numbers."""
+    """Returns the first of `i64`, `u64` and `i128` that holds the interval, which is the cheapest."""
     return next((ty for ty in (I64, U64) if ty.holds(lo, hi)), I128)
 
 
 def map_refs(value: Value, change: Callable[[Ref], Value]) -> Value:
-    """With each record and list in it changed."""
+    """Returns the value with `change` applied to each reference in it."""
     match value:
         case Ref():
             return change(value)
@@ -231,6 +252,7 @@ def map_refs(value: Value, change: Callable[[Ref], Value]) -> Value:
 
 
 def refs(value: Value) -> Iterator[Ref]:
+    """Yields each reference in the value."""
     match value:
         case Ref():
             yield value
@@ -242,7 +264,7 @@ def refs(value: Value) -> Iterator[Ref]:
 
 
 def kind_name(value: Value) -> str:
-    """For messages."""
+    """Returns the name of the value's Python type, for error messages and for dispatch."""
     match value:
         case EnumMember():
             return describe(value.ty)
@@ -260,6 +282,6 @@ def kind_name(value: Value) -> str:
 
 
 def is_plain_enum(member: EnumMember) -> bool:
-    """Whether its members are not also numbers or strings."""
+    """Returns False for enums such as `IntEnum`, whose members are also numbers or strings."""
     cls: type[enum.Enum] = member.ty.cls
     return not issubclass(cls, int | float | str)
