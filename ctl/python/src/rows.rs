@@ -33,7 +33,7 @@ pub struct Timing {
 struct Paced {
     field: TimeField,
     pacer: Pacer<Rows>,
-    /// That of the actors' message `Watermark`.
+    /// The kind of the actors' message `Watermark`, if they handle one.
     kind: Option<u16>,
     late: BatchBuilder,
 }

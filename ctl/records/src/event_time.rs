@@ -7,7 +7,7 @@ use crate::rows::Rows;
 
 const MILLISECOND: i128 = 1_000_000;
 
-/// Where messages of one layout have their time.
+/// The byte offset of the event time in the messages of one layout.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeField(usize);
 
@@ -28,7 +28,7 @@ impl Layout {
 }
 
 impl TimeField {
-    /// The time of one message. A negative one is above every other.
+    /// The time of one message. It is read as unsigned, so a negative time is greater than every valid one.
     #[must_use]
     #[inline]
     pub fn read(self, payload: &[u8]) -> u64 {

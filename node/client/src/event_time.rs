@@ -1,7 +1,8 @@
-//! Puts watermarks between the rows of a source. For Ringfleet's own sources; `docs/internals/producers.md` has the reasons.
+//! The watermark generator of Ringfleet's own sources: bounded out-of-orderness, with idle partitions and outliers.
 //!
-//! A *lane* is a partition. A row that would move the watermark waits at the head of its lane, until every active lane has such a row.
-//! The watermark then moves to the lowest that they allow. So it is the only state to recover, and a replay judges each row alike.
+//! A row that would advance the watermark blocks its partition, until every active partition is blocked by such a row. The
+//! watermark then advances to the lowest value that those rows allow. This aligns the partitions, so the watermark is the only
+//! state to recover, and a replay classifies each row as the first run did. `docs/internals/producers.md` has the reasons.
 
 #[cfg(test)]
 mod tests;
@@ -15,17 +16,17 @@ use ringfleet_proto::control::{Scalar, TypeReport};
 
 /// The producer under which Python's `warm` gives a set its history.
 pub const WARM_PRODUCER: &str = "warm";
-/// The rows behind a jump in time that say whether to believe it.
-const WITNESSES: usize = 64;
-/// Without enough of them, no watermark may be further ahead of this machine's clock.
-const AHEAD_MS_MAX: u64 = 60_000;
-/// The shortest interval of watermarks, unless the user names one.
+/// How many of the rows after a jump in time decide whether the jump is an outlier.
+const OUTLIER_LOOKAHEAD_ROWS: usize = 64;
+/// If fewer rows follow a jump, the jump may take the watermark at most this far past this machine's clock.
+const CLOCK_SKEW_MS_MAX: u64 = 60_000;
+/// The shortest default interval between watermarks.
 const EVERY_MS_DEFAULT: u64 = 1000;
 
-/// The kind of the type's message `Watermark`, if it handles one.
+/// The kind of the message `Watermark`, if the actor type handles one.
 ///
 /// # Errors
-/// That message has other fields.
+/// If the message's fields are not one time of 64 bits.
 pub fn watermark_kind(ty: &TypeReport) -> Result<Option<u16>, String> {
     let Some(message) = ty.handles.iter().find(|message| message.name == "Watermark") else { return Ok(None) };
     match &message.fields[..] {
@@ -34,7 +35,7 @@ pub fn watermark_kind(ty: &TypeReport) -> Result<Option<u16>, String> {
     }
 }
 
-/// How far watermarks stay behind the rows, and which values they take.
+/// The watermark strategy: how far watermarks stay behind the rows, and which values they take.
 #[derive(Clone, Copy, Debug)]
 pub struct Rule {
     lateness_ms: u64,
@@ -42,129 +43,137 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Watermarks are multiples of `every_ms`, which by default is the lateness, or a second.
+    /// Watermarks are multiples of `every_ms`, which by default is the lateness, and at least a second.
     #[must_use]
     pub fn new(lateness_ms: u64, every_ms: Option<u64>) -> Self {
         Self { lateness_ms, every_ms: every_ms.unwrap_or(lateness_ms.max(EVERY_MS_DEFAULT)).max(1) }
     }
 
-    /// The watermark that a row allows.
+    /// The highest watermark that a row of this time allows: its time less the lateness, rounded down.
     #[must_use]
     #[inline]
     pub fn watermark_of(self, time_ms: u64) -> u64 {
         time_ms.saturating_sub(self.lateness_ms) / self.every_ms * self.every_ms
     }
 
-    /// The first time whose row would move this watermark.
+    /// The earliest time at which a row would advance this watermark.
     #[must_use]
     pub fn horizon(self, watermark_ms: u64) -> u64 {
         (watermark_ms / self.every_ms + 1).saturating_mul(self.every_ms).saturating_add(self.lateness_ms)
     }
 }
 
-/// What is to be expected of a lane beyond the rows that it has.
+/// The read state of a partition: whether more rows will follow those that the [`Pacer`] has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Supply {
-    /// More rows are on their way, or may be.
+    /// More rows are on their way, or may be. The test for outliers waits for them.
     More,
-    /// It has been read to its present end.
+    /// The partition has been read to its present end. It still holds the watermark back.
     Quiet,
-    /// For so long that the others do not wait for it.
+    /// The partition has been quiet for the idle timeout, and no longer holds the watermark back.
     Idle,
-    /// It has no more rows.
+    /// The partition will get no more rows.
     Ended,
 }
 
-/// What becomes of a row.
+/// The classification of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It is sent.
+    /// The row is sent.
     OnTime,
-    /// The watermark has passed it.
+    /// The row is before the watermark, and is diverted.
     Late,
-    /// It is far ahead of the rows that follow it.
+    /// The row is an outlier, far ahead of the rows that follow it, and is diverted.
     Wild,
-    /// The set has it already, or has had it diverted.
+    /// The row is a duplicate: an earlier session or a history has sent or diverted it.
     Known,
 }
 
 /// What the source does next.
 #[derive(Debug)]
 pub enum Step<B> {
-    /// Deals with these rows of a batch.
+    /// Send, divert or skip these rows of a batch.
     Rows(Arc<B>, Range<usize>, Fate),
-    /// Broadcasts this watermark.
+    /// Broadcast this watermark.
     Watermark(u64),
-    /// Every row of this batch has had its step.
+    /// Release this batch, all of whose rows have had their steps.
     Done(Arc<B>),
 }
 
-/// What the shard of a row had from earlier sessions.
+/// What the shard of a row has stored in earlier sessions of the producer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stored {
-    /// Whether its position is past the row.
+    /// Whether the shard's position in the row's partition is past the row.
     pub has_row: bool,
-    /// Its watermark.
+    /// The shard's watermark.
     pub watermark_ms: u64,
 }
 
+/// The buffered rows of one partition. The *head* is the first row that has no step yet.
 #[derive(Debug)]
-struct Lane<B> {
-    /// Each with the times of its rows.
+struct Partition<B> {
+    /// The batches, each with the times of its rows.
     batches: VecDeque<(Arc<B>, Vec<u64>)>,
-    /// The head's place in the first batch.
-    next: usize,
+    /// The index of the head in the first batch.
+    head: usize,
     supply: Supply,
-    /// The watermark that the head waits for.
-    awaited: Option<u64>,
+    /// The watermark that must be broadcast before the head, if the head blocks the partition.
+    blocked_until: Option<u64>,
 }
 
-impl<B> Lane<B> {
-    fn times(&self) -> impl Iterator<Item = u64> {
-        self.batches.iter().flat_map(|(_, times)| times).skip(self.next).copied()
+impl<B> Partition<B> {
+    /// Whether the watermark waits for this partition.
+    fn is_active(&self) -> bool {
+        !self.batches.is_empty() || matches!(self.supply, Supply::More | Supply::Quiet)
     }
 
-    /// Whether the head, which would move the watermark `from` there `to` there, is wild. `None` until that is known.
-    fn is_wild(&self, (from, to): (u64, u64), now_ms: u64) -> Option<bool> {
-        let (mut seen, mut balance) = (0, 0_i32);
-        for time in self.times().skip(1).take(WITNESSES) {
-            seen += 1;
-            balance += i32::from((from..to).contains(&time)) - i32::from(time >= to);
+    /// Whether the head, which would make the watermark jump over `jump`, is an outlier. `None` if more rows are needed to tell.
+    ///
+    /// The following rows vote: one inside the jump would become late and votes against the head, and one beyond the jump votes
+    /// for the head. If too few rows follow, a jump from the past into the clock's future is an outlier too, unless it would be
+    /// the first watermark of a finished file.
+    fn head_is_outlier(&self, jump: Range<u64>, now_ms: u64) -> Option<bool> {
+        let (mut voters, mut votes_against) = (0, 0_i32);
+        let times = self.batches.iter().flat_map(|(_, times)| times);
+        for time in times.skip(self.head + 1).take(OUTLIER_LOOKAHEAD_ROWS) {
+            voters += 1;
+            votes_against += i32::from(jump.contains(time)) - i32::from(*time >= jump.end);
         }
-        let leaves_present = from <= now_ms && to > now_ms + AHEAD_MS_MAX;
+        let enters_future = jump.start <= now_ms && jump.end > now_ms + CLOCK_SKEW_MS_MAX;
         match self.supply {
-            _ if seen == WITNESSES => Some(balance > 0),
+            _ if voters == OUTLIER_LOOKAHEAD_ROWS => Some(votes_against > 0),
             Supply::More => None,
-            Supply::Ended if from == 0 => Some(balance > 0),
-            _ => Some(balance > 0 || leaves_present),
+            Supply::Ended if jump.start == 0 => Some(votes_against > 0),
+            _ => Some(votes_against > 0 || enters_future),
         }
     }
 }
 
-/// Decides the order of rows and watermarks. `B` is the caller's batch of rows.
+/// The watermark generator: it orders rows and watermarks, and does no I/O. `B` is the caller's batch of rows.
 #[derive(Debug)]
 pub struct Pacer<B> {
     rule: Rule,
     watermark_ms: u64,
-    /// Earlier rows are [`Fate::Known`].
-    from_ms: u64,
-    /// No shard has a higher watermark from earlier sessions.
-    stored_ms: u64,
-    lanes: Vec<Lane<B>>,
+    /// The set has the rows before this time from a history, so they are [`Fate::Known`].
+    history_end_ms: u64,
+    /// The highest watermark that any shard has stored in an earlier session.
+    stored_watermark_ms: u64,
+    partitions: Vec<Partition<B>>,
 }
 
 impl<B> Pacer<B> {
-    /// For a source that starts anew.
+    /// A generator for a source that starts anew. Its partitions are numbered from 0.
     #[must_use]
-    pub fn new(rule: Rule, lanes: usize) -> Self {
-        let lane = |_| Lane { batches: VecDeque::new(), next: 0, supply: Supply::More, awaited: None };
-        Self { rule, watermark_ms: 0, from_ms: 0, stored_ms: 0, lanes: (0..lanes).map(lane).collect() }
+    pub fn new(rule: Rule, partitions: usize) -> Self {
+        let empty = |_| Partition { batches: VecDeque::new(), head: 0, supply: Supply::More, blocked_until: None };
+        let partitions = (0..partitions).map(empty).collect();
+        Self { rule, watermark_ms: 0, history_end_ms: 0, stored_watermark_ms: 0, partitions }
     }
 
-    /// Goes on where the shards have watermarks from `lowest_ms` to `highest_ms`, and have had the history before `from_ms`.
+    /// Resumes a source whose shards have stored watermarks from `lowest_ms` to `highest_ms`, and a history up to `history_end_ms`.
     #[must_use]
-    pub fn resuming(self, (lowest_ms, highest_ms): (u64, u64), from_ms: u64) -> Self {
-        Self { watermark_ms: lowest_ms.max(from_ms), from_ms, stored_ms: highest_ms, ..self }
+    pub fn resuming(self, (lowest_ms, highest_ms): (u64, u64), history_end_ms: u64) -> Self {
+        Self { watermark_ms: lowest_ms.max(history_end_ms), history_end_ms, stored_watermark_ms: highest_ms, ..self }
     }
 
     /// The last watermark, or 0.
@@ -173,85 +182,95 @@ impl<B> Pacer<B> {
         self.watermark_ms
     }
 
-    /// Whether the lane should get another batch. One that is ahead of the others should not, which bounds the memory.
+    /// Whether the source should read another batch of this partition. A blocked partition wants none, which bounds the memory.
     #[must_use]
-    pub fn wants(&self, lane: usize) -> bool {
-        self.lanes[lane].awaited.is_none()
+    pub fn wants(&self, partition: usize) -> bool {
+        self.partitions[partition].blocked_until.is_none()
     }
 
-    /// Appends a batch to a lane.
-    pub fn push(&mut self, lane: usize, batch: B, times: Vec<u64>) {
-        self.lanes[lane].batches.push_back((Arc::new(batch), times));
+    /// Appends a batch to a partition. `times` has the event time of each row.
+    pub fn push(&mut self, partition: usize, batch: B, times: Vec<u64>) {
+        self.partitions[partition].batches.push_back((Arc::new(batch), times));
     }
 
-    /// Says what is to be expected of a lane.
-    pub fn set_supply(&mut self, lane: usize, supply: Supply) {
-        self.lanes[lane].supply = supply;
+    /// Records whether the partition will get more rows.
+    pub fn set_supply(&mut self, partition: usize, supply: Supply) {
+        self.partitions[partition].supply = supply;
     }
 
-    /// A lane that others wait for.
+    /// A partition that holds the watermark back while another one is blocked.
     #[must_use]
     pub fn slowest(&self) -> Option<usize> {
-        let is_any_held = self.lanes.iter().any(|lane| lane.awaited.is_some());
-        self.lanes.iter().position(|lane| is_any_held && lane.awaited.is_none() && !is_passed_over(lane))
+        let is_any_blocked = self.partitions.iter().any(|it| it.blocked_until.is_some());
+        self.partitions.iter().position(|it| is_any_blocked && it.blocked_until.is_none() && it.is_active())
     }
 
-    /// Every step that is possible now. `stored` is asked only about rows that may be late.
+    /// Returns every step that is possible now, in order.
+    ///
+    /// `stored` tells what the shard of a batch's row has stored. It is called only for rows that may be late or are outliers.
     pub fn plan(&mut self, now_ms: u64, stored: impl Fn(&B, usize) -> Stored) -> Vec<Step<B>> {
         let mut steps = Vec::new();
         loop {
-            (0..self.lanes.len()).for_each(|lane| self.drain(lane, now_ms, &stored, &mut steps));
-            let active = self.lanes.iter().filter(|lane| !is_passed_over(lane));
-            // `None` is less than any time.
-            let Some(Some(next)) = active.map(|lane| lane.awaited).min() else { return steps };
+            (0..self.partitions.len()).for_each(|partition| self.drain(partition, now_ms, &stored, &mut steps));
+            let active = self.partitions.iter().filter(|it| it.is_active());
+            // `None` is less than any time, so one active partition that is not blocked keeps the watermark where it is.
+            let Some(Some(next)) = active.map(|it| it.blocked_until).min() else { return steps };
             self.watermark_ms = next;
             steps.push(Step::Watermark(next));
         }
     }
 
-    fn drain(&mut self, lane: usize, now_ms: u64, stored: &impl Fn(&B, usize) -> Stored, steps: &mut Vec<Step<B>>) {
-        let Self { rule, watermark_ms, from_ms, stored_ms, .. } = *self;
-        let (lane, horizon) = (&mut self.lanes[lane], rule.horizon(watermark_ms));
-        lane.awaited = lane.awaited.filter(|awaited| *awaited > watermark_ms);
-        while let Some((batch, times)) = lane.batches.front().filter(|_| lane.awaited.is_none()) {
-            let rest = &times[lane.next..];
+    /// Appends steps for a partition's rows, until it is empty, is blocked, or needs more rows to judge its head.
+    fn drain(&mut self, index: usize, now_ms: u64, stored: &impl Fn(&B, usize) -> Stored, steps: &mut Vec<Step<B>>) {
+        let Self { rule, watermark_ms, history_end_ms, stored_watermark_ms, .. } = *self;
+        let (partition, horizon) = (&mut self.partitions[index], rule.horizon(watermark_ms));
+        // Rows at these times are late for no shard, and do not advance the watermark.
+        let surely_on_time = watermark_ms.max(stored_watermark_ms)..horizon;
+        partition.blocked_until = partition.blocked_until.filter(|until| *until > watermark_ms);
+        while let Some((batch, times)) = partition.batches.front().filter(|_| partition.blocked_until.is_none()) {
+            let rest = &times[partition.head..];
             let Some(&time) = rest.first() else {
-                steps.extend(lane.batches.pop_front().map(|(batch, _)| Step::Done(batch)));
-                lane.next = 0;
+                steps.extend(partition.batches.pop_front().map(|(batch, _)| Step::Done(batch)));
+                partition.head = 0;
                 continue;
             };
-            let count = rest.iter().take_while(|time| (watermark_ms.max(stored_ms)..horizon).contains(time)).count();
+            let count = rest.iter().take_while(|time| surely_on_time.contains(time)).count();
             let fate = if count > 0 {
                 Fate::OnTime
-            } else if time < from_ms {
+            } else if time < history_end_ms {
                 Fate::Known
             } else if time < horizon {
-                match stored(batch, lane.next) {
+                match stored(batch, partition.head) {
                     Stored { has_row: true, .. } => Fate::Known,
                     shard if time < watermark_ms.max(shard.watermark_ms) => Fate::Late,
                     _ => Fate::OnTime,
                 }
             } else {
-                let to = rule.watermark_of(time);
-                let is_near = to - watermark_ms <= rule.lateness_ms + rule.every_ms;
-                // A negative time is beyond the end.
-                match if is_near || time >= END_MS { Some(!is_near) } else { lane.is_wild((watermark_ms, to), now_ms) }
-                {
-                    Some(true) if stored(batch, lane.next).has_row => Fate::Known,
+                let next_watermark_ms = rule.watermark_of(time);
+                let is_outlier = if next_watermark_ms - watermark_ms <= rule.lateness_ms + rule.every_ms {
+                    Some(false)
+                } else if time >= END_MS {
+                    // A negative time, read as unsigned, lands here too.
+                    Some(true)
+                } else {
+                    partition.head_is_outlier(watermark_ms..next_watermark_ms, now_ms)
+                };
+                match is_outlier {
+                    Some(true) if stored(batch, partition.head).has_row => Fate::Known,
                     Some(true) => Fate::Wild,
-                    is_wild => return lane.awaited = is_wild.map(|_| to),
+                    Some(false) => {
+                        partition.blocked_until = Some(next_watermark_ms);
+                        return;
+                    }
+                    None => return,
                 }
             };
-            let end = lane.next + count.max(1);
+            let end = partition.head + count.max(1);
             match steps.last_mut() {
                 Some(Step::Rows(last, rows, same)) if *same == fate && Arc::ptr_eq(last, batch) => rows.end = end,
-                _ => steps.push(Step::Rows(batch.clone(), lane.next..end, fate)),
+                _ => steps.push(Step::Rows(batch.clone(), partition.head..end, fate)),
             }
-            lane.next = end;
+            partition.head = end;
         }
     }
-}
-
-fn is_passed_over<B>(lane: &Lane<B>) -> bool {
-    lane.batches.is_empty() && matches!(lane.supply, Supply::Idle | Supply::Ended)
 }

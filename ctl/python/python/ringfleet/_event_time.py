@@ -14,11 +14,14 @@ from ._types import Table
 
 @dataclass(frozen=True)
 class EventTime:
-    """`field` has each row's time in milliseconds, and a row may be behind an earlier one by `lateness`.
+    """How a source derives watermarks from its rows.
 
-    Actors get a watermark `every` so much event time: by default the lateness, at least a second. The last one fires every
-    alarm, unless `keep_open` says that more rows will follow. `on_late` gets the rows that were not sent. A jump in time waits
-    `idle_after` for later rows of a slow stream to confirm it.
+    `field` has each row's time in milliseconds, and a row may be behind an earlier one by `lateness`. Actors get a
+    watermark at each multiple of `every`, which by default is the lateness, and at least a second. A final watermark
+    fires every alarm, unless `keep_open` says that more rows will follow.
+
+    `on_late` gets the rows that were not sent. In a slow stream, a jump in time waits up to `idle_after` for later rows
+    to confirm it.
     """
 
     field: str
@@ -38,7 +41,7 @@ def _ms(duration: Duration) -> int:
 
 
 class Timing:
-    """The same in milliseconds, for the native code."""
+    """An `EventTime` with its durations in milliseconds, for the native code."""
 
     def __init__(self, time: str | EventTime) -> None:
         time = EventTime(time) if isinstance(time, str) else time
@@ -48,7 +51,7 @@ class Timing:
 
 
 def rows_sent(timing: Timing | None, sent: int, late: _native.Batches | None) -> int:
-    """Hands the late rows of a `tell_table` over."""
+    """Passes the late rows of a `tell_table` to `on_late`, or warns of them. Returns `sent`."""
     if timing and late and timing.on_late:
         timing.on_late(Table(late))
     elif late:

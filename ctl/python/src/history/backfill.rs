@@ -8,8 +8,8 @@ use ringfleet_client::event_time::{Rule, watermark_kind};
 use ringfleet_records::arrow::BatchEncoder;
 use ringfleet_records::{KeyForm, Keys};
 
-use super::lanes::Job;
 use super::replay::{self, Replay};
+use super::workers::Job;
 use super::{Counts, History, Input, Meter, Options, handled, input, invalid};
 use crate::arrow::Batches;
 use crate::connection::key_form;
@@ -95,7 +95,7 @@ fn run(
     let keys = Keys::new(key_form(&options.key_form)?, &ty.name).with_option("key_form=");
     let read = |inputs| History::read(&ty, inputs, (options, &keys), counts);
     let (events, labels) = (read(events)?, read(vec![labels])?);
-    let marks = watermark.map(|kind| (kind, Rule::new(options.lateness_ms, options.every_ms)));
-    Job { ty: &ty, events: &events, labels: &labels, marks, counts }
+    let watermarks = watermark.map(|kind| (kind, Rule::new(options.lateness_ms, options.every_ms)));
+    Job { ty: &ty, events: &events, labels: &labels, watermarks, counts }
         .answer(|| Replay::new(loaded.clone(), data.clone()))
 }

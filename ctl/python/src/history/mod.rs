@@ -1,10 +1,10 @@
 //! Past events in the order of their times, for a backfill or to warm a set.
 
 pub mod backfill;
-mod lanes;
 mod replay;
 mod sorted;
 pub mod warm;
+mod workers;
 
 use std::collections::HashMap;
 use std::path::PathBuf;

@@ -12,7 +12,7 @@ use crate::connection::{Cluster, key_form};
 use crate::error::{Error, Kind, Result};
 use crate::pending::env;
 
-/// Rewinds in a row to the same position. It gives up at the bound.
+/// `warm` gives up after this many consecutive rewinds without progress.
 const FRUITLESS_REWINDS_MAX: u32 = 10;
 
 fn refused(error: ProducerError) -> Error {
@@ -23,7 +23,7 @@ struct Warming<'a> {
     cluster: &'a Cluster,
     producer: Producer,
     history: &'a History,
-    /// A checksum of the history.
+    /// The producer's partition is a checksum of the history, so that a resumed call detects another history.
     partition: u32,
     watermark: Option<u16>,
     rule: Rule,
@@ -82,9 +82,9 @@ impl Warming<'_> {
                 position = self.send_rows(position, &mut rows, &mut kinds).await?;
             }
             if event.time_ms() >= horizon {
-                let mark = self.rule.watermark_of(event.time_ms());
-                horizon = self.rule.horizon(mark);
-                self.producer.send_watermark(self.watermark, mark).await.map_err(refused)?;
+                let watermark_ms = self.rule.watermark_of(event.time_ms());
+                horizon = self.rule.horizon(watermark_ms);
+                self.producer.send_watermark(self.watermark, watermark_ms).await.map_err(refused)?;
             }
             let (kind, bytes) = history.messages[event.input()];
             rows.push(event.key(), event.payload(bytes));

@@ -5,14 +5,14 @@ use super::*;
 const NOW_MS: u64 = 1_000_000;
 const SHARDS: usize = 3;
 
-/// A row's lane, position and time.
+/// A row's partition, position and time.
 type Row = (usize, usize, u64);
 
-fn push(pacer: &mut Pacer<Vec<Row>>, lane: usize, first: usize, times: &[u64]) {
-    pacer.push(lane, (first..).zip(times).map(|(at, time)| (lane, at, *time)).collect(), times.to_vec());
+fn push(pacer: &mut Pacer<Vec<Row>>, partition: usize, first: usize, times: &[u64]) {
+    pacer.push(partition, (first..).zip(times).map(|(at, time)| (partition, at, *time)).collect(), times.to_vec());
 }
 
-/// The steps as text: a row's time, with `L` or `W` unless it is sent, and watermarks in brackets.
+/// The steps as text: each row's time, after `L` if it is late or `W` if it is wild, and watermarks in brackets.
 fn plan(pacer: &mut Pacer<Vec<Row>>) -> String {
     let words = pacer.plan(NOW_MS, |_, _| Stored::default()).into_iter().flat_map(|step| match step {
         Step::Rows(batch, rows, fate) => {
@@ -33,7 +33,7 @@ fn file(times: &[u64]) -> String {
 }
 
 #[test]
-fn a_wild_time_is_diverted_and_a_gap_is_believed() {
+fn an_outlier_is_diverted_and_a_real_gap_advances_the_watermark() {
     assert_eq!(file(&[101, 114, 109, 115, 109, 110]), "[90] 101 [100] 114 109 [110] 115 L109 110");
     assert_eq!(file(&[101, 9000, 102, 103]), "[90] 101 W9000 102 103");
     assert_eq!(file(&[9000, 101, 102]), "W9000 [90] 101 102");
@@ -43,9 +43,9 @@ fn a_wild_time_is_diverted_and_a_gap_is_believed() {
 }
 
 #[test]
-fn the_watermark_is_the_lowest_of_the_active_lanes() {
+fn the_watermark_is_the_lowest_of_the_active_partitions() {
     let mut pacer = Pacer::new(Rule::new(0, Some(10)), 2);
-    (0..2).for_each(|lane| pacer.set_supply(lane, Supply::Quiet));
+    (0..2).for_each(|partition| pacer.set_supply(partition, Supply::Quiet));
     push(&mut pacer, 0, 0, &[1, 12, 35]);
     assert_eq!((plan(&mut pacer), pacer.slowest(), pacer.wants(0)), ("1".to_owned(), Some(1), false));
     push(&mut pacer, 1, 0, &[2, 21]);
@@ -63,38 +63,38 @@ struct Shard {
     rows: Vec<Row>,
 }
 
-/// One session, in which each shard may lose everything from some step on. Returns the rows that it diverts.
-fn session(rng: &mut Rng, lanes: &[Vec<u64>], shards: &mut [Shard], crashes: bool) -> Vec<Row> {
+/// Runs one session of a producer, and returns the diverted rows. With `crashes`, each shard loses all steps from a random one on.
+fn session(rng: &mut Rng, partitions: &[Vec<u64>], shards: &mut [Shard], crashes: bool) -> Vec<Row> {
     let (before, rule) = (shards.to_vec(), Rule::new(20, Some(10)));
     let marks = || before.iter().map(|shard| shard.watermark_ms);
     let mut pacer = Pacer::new(rule, 3).resuming((marks().min().unwrap(), marks().max().unwrap()), 0);
-    let mut read = [0, 1, 2].map(|lane| before.iter().map(|shard| shard.positions[lane]).min().unwrap());
+    let mut read = [0, 1, 2].map(|partition| before.iter().map(|shard| shard.positions[partition]).min().unwrap());
     let mut steps_left = [(); SHARDS].map(|()| if crashes { rng.below(300) } else { u64::MAX });
     let stored = |batch: &Vec<Row>, at: usize| {
-        let (lane, position, time) = batch[at];
+        let (partition, position, time) = batch[at];
         let shard = &before[time as usize % SHARDS];
-        Stored { has_row: position < shard.positions[lane], watermark_ms: shard.watermark_ms }
+        Stored { has_row: position < shard.positions[partition], watermark_ms: shard.watermark_ms }
     };
     let (mut diverted, mut has_ended) = (Vec::new(), [false; 3]);
     while has_ended != [true; 3] {
-        let lane = rng.below(3) as usize;
-        if pacer.wants(lane) {
-            let end = lanes[lane].len().min(read[lane] + rng.below(40) as usize);
-            push(&mut pacer, lane, read[lane], &lanes[lane][read[lane]..end]);
-            read[lane] = end;
+        let partition = rng.below(3) as usize;
+        if pacer.wants(partition) {
+            let end = partitions[partition].len().min(read[partition] + rng.below(40) as usize);
+            push(&mut pacer, partition, read[partition], &partitions[partition][read[partition]..end]);
+            read[partition] = end;
         }
-        has_ended[lane] = read[lane] == lanes[lane].len();
-        pacer.set_supply(lane, if has_ended[lane] { Supply::Ended } else { Supply::More });
+        has_ended[partition] = read[partition] == partitions[partition].len();
+        pacer.set_supply(partition, if has_ended[partition] { Supply::Ended } else { Supply::More });
         for step in pacer.plan(NOW_MS, stored) {
             steps_left = steps_left.map(|left| left.saturating_sub(1));
             let alive = shards.iter_mut().enumerate().filter(|(at, _)| steps_left[*at] > 0);
             match step {
                 Step::Watermark(time) => alive.for_each(|(_, it)| it.watermark_ms = it.watermark_ms.max(time)),
                 Step::Rows(batch, rows, Fate::OnTime) => alive.for_each(|(at, shard)| {
-                    for &row @ (lane, position, time) in &batch[rows.clone()] {
-                        if time as usize % SHARDS == at && position >= shard.positions[lane] {
+                    for &row @ (partition, position, time) in &batch[rows.clone()] {
+                        if time as usize % SHARDS == at && position >= shard.positions[partition] {
                             assert!((shard.watermark_ms..shard.watermark_ms + 30).contains(&time), "{row:?}");
-                            shard.positions[lane] = position + 1;
+                            shard.positions[partition] = position + 1;
                             shard.rows.push(row);
                         }
                     }
@@ -108,7 +108,7 @@ fn session(rng: &mut Rng, lanes: &[Vec<u64>], shards: &mut [Shard], crashes: boo
 }
 
 #[test]
-fn crashes_change_neither_which_rows_are_late_nor_that_the_others_precede_their_watermarks() {
+fn crashes_divert_the_same_rows_and_no_sent_row_is_behind_its_watermark() {
     let mut rng = Rng::seeded();
     for _ in 0..50 {
         let mut time = |at: u64| match rng.below(100) {
@@ -116,10 +116,10 @@ fn crashes_change_neither_which_rows_are_late_nor_that_the_others_precede_their_
             1..5 => 1000 + 3 * at - rng.below(80),
             _ => 1000 + 3 * at - rng.below(20),
         };
-        let lanes = [(); 3].map(|()| Vec::from_iter((0..300).map(&mut time).chain([1900, 1900])));
+        let partitions = [(); 3].map(|()| Vec::from_iter((0..300).map(&mut time).chain([1900, 1900])));
         let outcomes = [0, 6].map(|crashes| {
             let (mut shards, mut diverted) = (vec![Shard::default(); SHARDS], Vec::new());
-            (0..=crashes).for_each(|at| diverted.extend(session(&mut rng, &lanes, &mut shards, at < crashes)));
+            (0..=crashes).for_each(|at| diverted.extend(session(&mut rng, &partitions, &mut shards, at < crashes)));
             let mut sent = Vec::from_iter(shards.into_iter().flat_map(|shard| shard.rows));
             sent.sort_unstable();
             diverted.sort_unstable();

@@ -1,6 +1,6 @@
 //! A producer's watermarks. They are the records of a reserved partition, whose positions are their times.
 //!
-//! So each shard gets a watermark once, behind the records before it, and stores it with its actors.
+//! Each shard therefore gets a watermark once, in order with the other records, and stores it with its actors.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,17 @@ use super::{Partition, Producer, ProducerError};
 use crate::event_time::Stored;
 use crate::session::SetRoute;
 
+/// The reserved partition whose position is 1 more than the last watermark.
 pub(super) const WATERMARKS: u32 = u32::MAX;
-/// Its position is behind the time at which a history ends, once the set has all of that.
+/// The reserved partition whose position is 1 more than the end of a history, once the set has that whole history.
 pub(super) const HISTORY: u32 = u32::MAX - 1;
 
-/// What the shards had when a producer was opened or rewound.
+/// The positions and watermarks that the shards had stored when a producer was opened or rewound.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Resumed {
     route: SetRoute,
-    /// By partition, then by shard.
+    /// The next position that each shard expects, by partition and then by shard.
     applied: BTreeMap<u32, Vec<u64>>,
 }
 
@@ -32,7 +33,7 @@ impl Resumed {
         (times().min().unwrap_or(0), times().max().unwrap_or(0))
     }
 
-    /// What the shard of this record had.
+    /// Whether the shard of this record has applied it, and that shard's watermark.
     #[must_use]
     pub fn stored(&self, partition: u32, position: u64, key: ActorKey) -> Stored {
         let shard = usize::from(self.route.keys.shard_of(self.route.shards, key).unwrap_or_default().0);
@@ -49,7 +50,9 @@ impl Producer {
         Resumed { route: self.claim.route, applied: applied.collect() }
     }
 
-    /// Broadcasts a watermark behind the records so far, as a message of this kind if the actors handle one. It may be repeated.
+    /// Broadcasts a watermark after the records sent so far. Repeating a watermark has no effect.
+    ///
+    /// `kind` is that of the actors' message `Watermark`. Without one, the shards only store the watermark.
     ///
     /// # Errors
     /// [`ProducerError`].
@@ -75,7 +78,7 @@ impl Producer {
         self.advance(WATERMARKS, time_ms + 1)
     }
 
-    /// The watermark that no crash takes back.
+    /// The highest watermark that is durable, so that no crash takes it back.
     #[must_use]
     pub fn durable_watermark(&self) -> Option<u64> {
         self.durable_position(WATERMARKS)?.checked_sub(1)

@@ -43,21 +43,21 @@ pub(super) struct TimeArgs {
     keep_open: bool,
 }
 
-/// What is done with the rows of a batch, in order.
+/// An action for a batch: to send some of its rows, or to broadcast a watermark.
 pub(super) enum Act {
     Rows(Range<usize>),
     Watermark(u64),
 }
 
-/// The event time of one load.
+/// The event-time settings of one load, and its count of late rows.
 pub(super) struct Timing {
     field: TimeField,
     rule: Rule,
     idle_after: Duration,
-    closes: bool,
-    /// With the layout of its rows, and whether their keys are texts.
+    sends_last_watermark: bool,
+    /// The file for late rows, the layout of the rows, and whether their keys are texts.
     late_file: Option<(PathBuf, Layout, bool)>,
-    /// That of the actors' message `Watermark`.
+    /// The kind of the actors' message `Watermark`, if they handle one.
     pub kind: Option<u16>,
     pub late_rows: Cell<u64>,
 }
@@ -76,7 +76,7 @@ impl Timing {
             field: layout.time_field(time).map_err(|cause| CtlError::usage("--time", cause))?,
             rule: Rule::new(lateness.map_or(0, ms), every.map(ms)),
             idle_after: idle_after.unwrap_or(Duration::from_secs(10)),
-            closes: !keep_open && !args.whole_lines,
+            sends_last_watermark: !keep_open && !args.whole_lines,
             late_file: late.clone().map(|path| (path, layout.clone(), text_keys)),
             kind: watermark_kind(ty).map_err(|cause| CtlError::usage("--time", cause))?,
             late_rows: Cell::new(0),
@@ -89,7 +89,7 @@ impl Timing {
         Ok(Some(timing))
     }
 
-    /// Returns when the file has them, because a producer's position then passes them.
+    /// Counts the late rows and appends them to their file. It syncs the file, because a producer's position then passes them.
     fn divert(&self, rows: &Rows, late: &[usize]) -> CtlResult {
         self.late_rows.set(self.late_rows.get() + late.len() as u64);
         let Some((path, layout, text_keys)) = self.late_file.as_ref().filter(|_| !late.is_empty()) else {
@@ -110,15 +110,17 @@ impl Timing {
     }
 }
 
-/// The batches of a file, each with its acts.
+/// Yields the batches of a file, each with its actions.
 pub(super) struct Paced<'a> {
     env: &'a Env,
     batches: Batches,
     timing: Option<&'a Timing>,
     pacer: Pacer<Batch>,
     resumed: Option<Resumed>,
-    /// Those of the batch that the pacer is in, and its late rows.
-    acts: (Vec<Act>, Vec<usize>),
+    /// The actions so far for the batch that the pacer is working on.
+    acts: Vec<Act>,
+    /// The indices of that batch's late and wild rows.
+    late: Vec<usize>,
     ready: VecDeque<Item>,
 }
 
@@ -126,7 +128,7 @@ impl<'a> Paced<'a> {
     pub(super) fn new(env: &'a Env, batches: Batches, timing: Option<&'a Timing>, resumed: Option<Resumed>) -> Self {
         let pacer = Pacer::new(timing.map_or(Rule::new(0, None), |it| it.rule), 1);
         let pacer = pacer.resuming(resumed.as_ref().map(Resumed::watermarks).unwrap_or_default(), 0);
-        Self { env, batches, timing, pacer, resumed, acts: Default::default(), ready: VecDeque::new() }
+        Self { env, batches, timing, pacer, resumed, acts: Vec::new(), late: Vec::new(), ready: VecDeque::new() }
     }
 
     pub(super) async fn next(&mut self) -> Item {
@@ -146,7 +148,7 @@ impl<'a> Paced<'a> {
             };
             self.pacer.set_supply(0, supply);
             self.plan(timing)?;
-            if matches!(end, Some(Ok(_))) && timing.closes {
+            if matches!(end, Some(Ok(_))) && timing.sends_last_watermark {
                 let mut last = Batch::new(Rows::new(), 0, None);
                 last.acts = vec![Act::Watermark(END_MS)];
                 self.ready.push_back(Ok(Some(last)));
@@ -162,13 +164,13 @@ impl<'a> Paced<'a> {
         };
         for step in self.pacer.plan(self.env.wall_ms(), stored) {
             match step {
-                Step::Rows(_, rows, Fate::OnTime) => self.acts.0.push(Act::Rows(rows)),
-                Step::Rows(_, rows, Fate::Late | Fate::Wild) => self.acts.1.extend(rows),
+                Step::Rows(_, rows, Fate::OnTime) => self.acts.push(Act::Rows(rows)),
+                Step::Rows(_, rows, Fate::Late | Fate::Wild) => self.late.extend(rows),
                 Step::Rows(_, _, Fate::Known) => {}
-                Step::Watermark(time_ms) => self.acts.0.push(Act::Watermark(time_ms)),
+                Step::Watermark(time_ms) => self.acts.push(Act::Watermark(time_ms)),
                 Step::Done(batch) => {
                     let mut batch = Arc::into_inner(batch).expect("its earlier steps have been dropped");
-                    let (acts, late) = std::mem::take(&mut self.acts);
+                    let (acts, late) = (std::mem::take(&mut self.acts), std::mem::take(&mut self.late));
                     timing.divert(&batch.rows, &late)?;
                     batch.acts = acts;
                     self.ready.push_back(Ok(Some(batch)));

@@ -1,4 +1,4 @@
-//! Answers the labels of a backfill on every core. Its actors cannot send to each other, so each thread takes a share of the keys.
+//! Answers the labels of a backfill on every core. The actors cannot send to each other, so each worker thread takes a share of the keys.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,12 +14,12 @@ use super::{Counts, History, invalid};
 use crate::arrow::Batches;
 use crate::error::{Error, Kind, Result};
 
-/// Rows between two looks at the meter, and in one batch of the result.
+/// The rows between two updates of the progress meter, and in one batch of the result.
 const BATCH_ROWS: usize = 1 << 16;
-/// Every lane reads all rows, so more of them gain little.
-const LANES_MAX: usize = 8;
-/// Replies that a lane collects before it takes the lock.
-const HELD_ROWS: usize = 256;
+/// Every worker reads all rows, so more workers gain little.
+const WORKERS_MAX: usize = 8;
+/// Replies that a worker collects before it takes the lock.
+const PENDING_REPLIES_MAX: usize = 256;
 
 /// The reply to each label, in the order of their rows.
 #[derive(Default)]
@@ -30,9 +30,9 @@ struct Replies {
     rows: usize,
 }
 
-/// Replies of one lane that are not in `Replies` yet: the row, kind and size of each, and their bytes.
+/// Replies of one worker that are not in `Replies` yet: the row, kind and size of each, and their bytes.
 #[derive(Default)]
-struct Held {
+struct PendingReplies {
     heads: Vec<(usize, u16, usize)>,
     bytes: Vec<u8>,
 }
@@ -41,37 +41,37 @@ pub struct Job<'a> {
     pub ty: &'a TypeReport,
     pub events: &'a History,
     pub labels: &'a History,
-    /// The kind of the watermark message, if the type handles it.
-    pub marks: Option<(u16, Rule)>,
+    /// The kind of the watermark message and the watermark strategy, if the type handles watermarks.
+    pub watermarks: Option<(u16, Rule)>,
     pub counts: &'a Counts,
 }
 
 struct Shared {
-    lanes: usize,
+    workers: usize,
     replies: Mutex<Replies>,
-    /// The earliest step at which a lane has failed. The others go on to there, so that the first failure is reported.
+    /// The earliest step at which a worker has failed. The others go on to there, so that the first failure is reported.
     failed_at: AtomicUsize,
 }
 
 impl Shared {
     #[inline]
-    fn lane_of(&self, key: u64) -> usize {
-        (((key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) * self.lanes as u64) >> 32) as usize
+    fn worker_of(&self, key: u64) -> usize {
+        (((key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) * self.workers as u64) >> 32) as usize
     }
 
-    fn take(&self, held: &mut Held) -> Result<()> {
-        let (mut replies, mut from) = (self.replies.lock().expect("no lane panics with the lock"), 0);
-        for (row, kind, bytes) in held.heads.drain(..) {
+    fn store(&self, pending: &mut PendingReplies) -> Result<()> {
+        let (mut replies, mut from) = (self.replies.lock().expect("no worker panics with the lock"), 0);
+        for (row, kind, bytes) in pending.heads.drain(..) {
             if replies.kind.is_none() {
                 (replies.kind, replies.bytes, replies.all) = (Some(kind), bytes, vec![0; bytes * replies.rows]);
             }
             if (replies.kind, replies.bytes) != (Some(kind), bytes) {
                 return Err(unanswered(row));
             }
-            replies.all[row * bytes..][..bytes].copy_from_slice(&held.bytes[from..][..bytes]);
+            replies.all[row * bytes..][..bytes].copy_from_slice(&pending.bytes[from..][..bytes]);
             from += bytes;
         }
-        held.bytes.clear();
+        pending.bytes.clear();
         Ok(())
     }
 }
@@ -83,18 +83,18 @@ fn unanswered(row: usize) -> Error {
 impl Job<'_> {
     pub fn answer(&self, replay: impl Fn() -> Replay + Sync) -> Result<Batches> {
         let shared = Shared {
-            lanes: std::thread::available_parallelism().map_or(1, usize::from).min(LANES_MAX),
+            workers: std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX),
             replies: Mutex::new(Replies { rows: self.labels.sorted.rows as usize, ..Replies::default() }),
             failed_at: AtomicUsize::new(usize::MAX),
         };
-        let run = |lane| {
+        let run = |worker| {
             let mut step = 0;
-            let error = self.run_lane(lane, replay(), &shared, &mut step).err()?;
+            let error = self.run_worker(worker, replay(), &shared, &mut step).err()?;
             shared.failed_at.fetch_min(step, Ordering::Relaxed);
             Some((step, error))
         };
         let first_failure = std::thread::scope(|scope| {
-            let threads = Vec::from_iter((0..shared.lanes).map(|lane| scope.spawn(move || run(lane))));
+            let threads = Vec::from_iter((0..shared.workers).map(|worker| scope.spawn(move || run(worker))));
             let ends = threads.into_iter().map(|it| it.join().unwrap_or_else(|it| std::panic::resume_unwind(it)));
             ends.flatten().min_by_key(|(step, _)| *step)
         });
@@ -102,7 +102,7 @@ impl Job<'_> {
             return Err(error);
         }
         self.counts.handled.store(self.counts.read.load(Ordering::Relaxed), Ordering::Relaxed);
-        shared.replies.into_inner().expect("no lane has panicked").into_batches(self.ty)
+        shared.replies.into_inner().expect("no worker has panicked").into_batches(self.ty)
     }
 
     fn failed(&self, key: u64, time_ms: u64, (fault, site): Failure) -> Error {
@@ -111,12 +111,12 @@ impl Job<'_> {
             .because(format!("the actor with key {key} has failed ({fault}){at}, with a message of the time {time_ms}"))
     }
 
-    /// `step` counts the rows of all lanes, in the order of their times.
-    fn run_lane(&self, lane: usize, mut replay: Replay, shared: &Shared, step: &mut usize) -> Result<()> {
-        let Self { events, labels, marks, counts, .. } = *self;
+    /// `step` counts the rows of all workers, in the order of their times.
+    fn run_worker(&self, worker: usize, mut replay: Replay, shared: &Shared, step: &mut usize) -> Result<()> {
+        let Self { events, labels, watermarks, counts, .. } = *self;
         let (mut next_event, mut next_label) = (events.sorted.cursor()?, labels.sorted.cursor()?);
-        let mut horizon = marks.map_or(u64::MAX, |(_, rule)| rule.horizon(0));
-        let (mut held, mut buffer) = (Held::default(), [0; MESSAGE_BYTES_MAX]);
+        let mut horizon = watermarks.map_or(u64::MAX, |(_, rule)| rule.horizon(0));
+        let (mut pending, mut buffer) = (PendingReplies::default(), [0; MESSAGE_BYTES_MAX]);
         while let Some(label) = next_label.peek() {
             if step.is_multiple_of(BATCH_ROWS) {
                 counts.handled.fetch_max(*step as u64, Ordering::Relaxed);
@@ -129,33 +129,35 @@ impl Job<'_> {
             // A label does not see the events of its own time.
             if let Some(event) = next_event.peek().filter(|event| event.time_ms() < label.time_ms()) {
                 let ((kind, bytes), key, time_ms) = (events.messages[event.input()], event.key(), event.time_ms());
-                if let Some((kind, rule)) = marks.filter(|_| time_ms >= horizon) {
-                    let mark = rule.watermark_of(time_ms);
-                    horizon = rule.horizon(mark);
-                    replay.broadcast(kind, &mark.to_le_bytes()).map_err(|(key, it)| self.failed(key, mark, it))?;
+                if let Some((kind, rule)) = watermarks.filter(|_| time_ms >= horizon) {
+                    let watermark_ms = rule.watermark_of(time_ms);
+                    horizon = rule.horizon(watermark_ms);
+                    replay
+                        .broadcast(kind, &watermark_ms.to_le_bytes())
+                        .map_err(|(key, it)| self.failed(key, watermark_ms, it))?;
                 }
-                if shared.lane_of(key) == lane {
+                if shared.worker_of(key) == worker {
                     replay.tell(key, kind, event.payload(bytes)).map_err(|it| self.failed(key, time_ms, it))?;
                 }
                 next_event.advance()?;
                 continue;
             }
-            if shared.lane_of(label.key()) == lane {
+            if shared.worker_of(label.key()) == worker {
                 let ((kind, bytes), row) = (labels.messages[0], label.row() as usize);
                 let asked = replay.ask(label.key(), kind, label.payload(bytes));
                 let mut slots = asked.map_err(|it| self.failed(label.key(), label.time_ms(), it))?.peekable();
                 let kind = slots.peek().map(|first| first.kind);
                 let (kind, reply) =
                     kind.zip(ringfleet_abi::slots::join(slots, &mut buffer)).ok_or_else(|| unanswered(row))?;
-                held.heads.push((row, kind, reply.len()));
-                held.bytes.extend_from_slice(reply);
-                if held.heads.len() == HELD_ROWS {
-                    shared.take(&mut held)?;
+                pending.heads.push((row, kind, reply.len()));
+                pending.bytes.extend_from_slice(reply);
+                if pending.heads.len() == PENDING_REPLIES_MAX {
+                    shared.store(&mut pending)?;
                 }
             }
             next_label.advance()?;
         }
-        shared.take(&mut held)
+        shared.store(&mut pending)
     }
 }
 
