@@ -2,36 +2,55 @@
 
 use std::fmt::{self, Display};
 
-/// What was attempted and its cause. The text never contains a secret.
+/// What was attempted, and why it failed. Neither text contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
-    /// It may pass. The connector starts again from its stored position.
-    Transient(String),
-    /// Only a person can resolve it. The process exits.
-    Fatal(String),
+pub(crate) struct Failure {
+    /// Whether only a person can resolve the failure, so the process exits. Otherwise the connector starts again from its stored position.
+    pub is_fatal: bool,
+    /// This text never quotes a record, so it may go into the status that the cluster's viewers read.
+    pub attempted: String,
+    /// This text may quote a record.
+    cause: Option<String>,
 }
 
 pub(crate) type Outcome<T = ()> = Result<T, Failure>;
 
 impl Failure {
     pub(crate) fn transient(attempted: impl Display, cause: impl Display) -> Self {
-        Self::Transient(format!("{attempted}: {cause}"))
+        Self { cause: Some(cause.to_string()), ..Self::retry(attempted) }
     }
 
     pub(crate) fn fatal(attempted: impl Display, cause: impl Display) -> Self {
-        Self::Fatal(format!("{attempted}: {cause}"))
+        Self { cause: Some(cause.to_string()), ..Self::exit(attempted) }
     }
 
-    /// Without the cause, which may quote a record.
-    pub(crate) fn attempted(&self) -> &str {
-        let (Self::Transient(text) | Self::Fatal(text)) = self;
-        text.split_once(": ").map_or(text, |(attempted, _)| attempted)
+    /// A transient failure without a separate cause. `reason` must not quote a record.
+    pub(crate) fn retry(reason: impl Display) -> Self {
+        Self { is_fatal: false, attempted: reason.to_string(), cause: None }
+    }
+
+    /// A fatal failure without a separate cause. `reason` must not quote a record.
+    pub(crate) fn exit(reason: impl Display) -> Self {
+        Self { is_fatal: true, ..Self::retry(reason) }
     }
 }
 
 impl Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Transient(text) | Self::Fatal(text)) = self;
-        f.write_str(text)
+        f.write_str(&self.attempted)?;
+        self.cause.as_ref().map_or(Ok(()), |cause| write!(f, ": {cause}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_attempt_is_whole_and_excludes_the_cause_whatever_either_contains() {
+        let failure = Failure::fatal("reading a: b.pem", "bad value: 4111");
+        assert_eq!(failure.attempted, "reading a: b.pem");
+        assert_eq!(failure.to_string(), "reading a: b.pem: bad value: 4111");
+        assert_eq!(Failure::retry("no leader").to_string(), "no leader");
     }
 }

@@ -85,7 +85,7 @@ async fn run_until(
                 Spec::Sink(spec) => sink::run(&context, spec).await,
             };
             ran.map_err(|failure| {
-                gist.get_or_init(|| format!("{} ({}); its log has the cause", failure.attempted(), connector.name));
+                gist.get_or_init(|| format!("{} ({}); its log has the cause", failure.attempted, connector.name));
                 CtlError::failed(format_args!("running connector {}", connector.name), failure)
             })
         }
@@ -124,7 +124,7 @@ pub(crate) fn check_built(language: Language) -> Outcome {
 }
 
 pub(crate) fn lacks(feature: &str) -> Failure {
-    Failure::Fatal(format!(
+    Failure::exit(format_args!(
         "this program was built without the feature `{feature}`; build it with --features {feature}"
     ))
 }
@@ -147,7 +147,7 @@ impl Context<'_> {
         let mut backoff = BACKOFF_MIN;
         loop {
             let reason = match attempt().await {
-                Err(Failure::Transient(reason)) => reason,
+                Err(failure) if !failure.is_fatal => failure.to_string(),
                 ended => return ended,
             };
             backoff = if self.monitor.is_failing() { BACKOFF_MAX.min(backoff * 2) } else { BACKOFF_MIN };

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use ringfleet_client::topics::{self, TopicError, TopicInfo, TopicReader};
 
 use super::failure;
-use crate::failure::{Failure, Outcome};
+use crate::failure::Outcome;
 use crate::manifest::{Sink, Start};
 use crate::run::Context;
 
@@ -54,8 +54,9 @@ impl Subscriber {
             Err(error @ TopicError::Fenced { .. }) => {
                 let now = client.topic(&spec.topic, timeout).await;
                 let is_taken = now.is_ok_and(|now| is_same_history(&now, reader.info()));
-                let failure = failure(spec, &error);
-                Err(if is_taken { Failure::Fatal(failure.to_string()) } else { failure })
+                let mut failure = failure(spec, &error);
+                failure.is_fatal |= is_taken;
+                Err(failure)
             }
             Err(error) => Err(failure(spec, &error)),
         }

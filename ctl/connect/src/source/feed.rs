@@ -79,7 +79,7 @@ impl<'a> Feed<'a> {
                     self.end(&batch)?;
                 }
                 Ok(Some(Err(failure))) => break Err(failure),
-                Ok(None) => break Err(Failure::Fatal("no thread reads Kafka".to_owned()).into()),
+                Ok(None) => break Err(Failure::exit("no thread reads Kafka").into()),
                 Err(_) => {}
             }
             self.look()?;

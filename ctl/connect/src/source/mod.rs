@@ -77,8 +77,8 @@ async fn attempt(context: &Context<'_>, spec: &Source, kept: &mut Kept) -> Outco
     let survey = probe.look(context).await?;
 
     let set = NamedSet::find(client, producer.session(), &spec.set, timeout).await;
-    let set = set.map_err(|error| Failure::Transient(error.to_string()))?;
-    let (kind, layout) = set.handled(&spec.message).map_err(|error| Failure::Fatal(error.to_string()))?;
+    let set = set.map_err(Failure::retry)?;
+    let (kind, layout) = set.handled(&spec.message).map_err(Failure::exit)?;
     let cores = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get).min(THREADS_DEFAULT_MAX);
     let partitions = survey.extents.len();
     let (timing, threads) = match &spec.event_time {

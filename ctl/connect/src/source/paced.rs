@@ -1,4 +1,4 @@
-//! A source with event time. Each partition has its own reader, so that one which is ahead of the others can be left waiting.
+//! A source with event time. Each partition has its own reader, so that a partition which is ahead of the others can be paused.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -26,28 +26,28 @@ use crate::kafka::Settings;
 use crate::manifest::{EventTime, Source, WhenExpired};
 use crate::run::Context;
 
-/// Each has a consumer, with several threads.
+/// The limit on partitions, because each needs a consumer with several threads.
 const PARTITIONS_MAX: usize = 64;
 const IDLE_AFTER_DEFAULT: Duration = Duration::from_secs(10);
 
-/// The settings of one attempt.
+/// The event-time settings of one attempt to run the source.
 pub(super) struct Timing {
     field: TimeField,
     layout: Layout,
     rule: Rule,
-    /// That of the actors' message `Watermark`.
+    /// The kind of the actors' message `Watermark`, if they handle one.
     kind: Option<u16>,
     idle_after: Duration,
     late: Option<Arc<DeadLetters>>,
-    /// The set has had the events before it from a history.
-    from_ms: u64,
+    /// The set has the events before this time from a history.
+    history_end_ms: u64,
 }
 
 /// The end of the history that `warm` has given the set.
-async fn warmed_until(context: &Context<'_>, set: &str) -> Outcome<u64> {
+async fn history_end(context: &Context<'_>, set: &str) -> Outcome<u64> {
     let producers = context.options.client.producers(set, context.options.timeout).await?;
     let until = producers.iter().find(|it| it.name == WARM_PRODUCER).and_then(|it| it.history_end_ms);
-    until.ok_or_else(|| Failure::Transient(format!("waiting until `warm` has given set {set} its history")))
+    until.ok_or_else(|| Failure::retry(format_args!("waiting until `warm` has given set {set} its history")))
 }
 
 impl Timing {
@@ -69,12 +69,12 @@ impl Timing {
             kind: watermark_kind(&set.ty).map_err(fatal)?,
             idle_after: spec.idle_after.unwrap_or(IDLE_AFTER_DEFAULT),
             late: spec.late_topic.as_ref().map(|topic| DeadLetters::new(settings, topic).map(Arc::new)).transpose()?,
-            from_ms: if spec.after_warm { warmed_until(context, &set.view.name).await? } else { 0 },
+            history_end_ms: if spec.after_warm { history_end(context, &set.view.name).await? } else { 0 },
         })
     }
 
-    /// A late row as JSON, with its key as text.
-    fn letter(&self, batch: &Batch, at: usize, fate: Fate) -> Letter {
+    /// The dead letter of a late or wild row: its message as JSON, and its key as text.
+    fn dead_letter(&self, batch: &Batch, at: usize, fate: Fate) -> Letter {
         let ((key, payload), (partition, position)) = (batch.rows.row(at), batch.origins[at]);
         let (offset, key) =
             (position::offset(position), batch.rows.text(at).map_or_else(|| key.to_string(), str::to_owned));
@@ -86,13 +86,13 @@ impl Timing {
     }
 }
 
-struct Lane {
+struct PartitionReader {
     partition: u32,
     batches: Batches,
-    /// The offset after its batches so far.
+    /// The offset after the batches received so far.
     next: i64,
     last_row: Instant,
-    /// Kafka has deleted its beginning, so its first row must show that the history reaches there.
+    /// Kafka has deleted the partition's beginning, so its first row must show that the history leaves no gap.
     may_have_gap: bool,
 }
 
@@ -100,7 +100,7 @@ pub(super) struct Paced<'a> {
     timing: Timing,
     pacer: Pacer<Batch>,
     resumed: Resumed,
-    lanes: Vec<Lane>,
+    readers: Vec<PartitionReader>,
     /// The end of each partition whose leader has just answered.
     ends: &'a RefCell<BTreeMap<u32, i64>>,
 }
@@ -113,15 +113,15 @@ impl<'a> Paced<'a> {
         (survey, starts, readers): (&Survey, &BTreeMap<u32, Resume>, Vec<Batches>),
         ends: &'a RefCell<BTreeMap<u32, i64>>,
     ) -> Self {
-        let pacer = Pacer::new(timing.rule, readers.len()).resuming(resumed.watermarks(), timing.from_ms);
-        let minds_gaps = timing.from_ms > resumed.watermarks().1 && spec.when_expired == WhenExpired::Fail;
-        let lane = |((&partition, start), batches): ((&u32, &Resume), Batches)| {
+        let pacer = Pacer::new(timing.rule, readers.len()).resuming(resumed.watermarks(), timing.history_end_ms);
+        let fails_at_gap = timing.history_end_ms > resumed.watermarks().1 && spec.when_expired == WhenExpired::Fail;
+        let new_reader = |((&partition, start), batches): ((&u32, &Resume), Batches)| {
             let (next, extent) = (start.offset.unwrap_or(0), survey.extents.get(&partition).copied().flatten());
-            let may_have_gap = minds_gaps && extent.is_some_and(|it| it.start > 0 && it.start == next);
-            Lane { partition, batches, next, last_row: context.env.now(), may_have_gap }
+            let may_have_gap = fails_at_gap && extent.is_some_and(|it| it.start > 0 && it.start == next);
+            PartitionReader { partition, batches, next, last_row: context.env.now(), may_have_gap }
         };
-        let lanes = starts.iter().zip(readers).map(lane).collect();
-        Self { timing, pacer, resumed, lanes, ends }
+        let readers = starts.iter().zip(readers).map(new_reader).collect();
+        Self { timing, pacer, resumed, readers, ends }
     }
 
     /// Returns `Ok` only when the process stops.
@@ -134,14 +134,14 @@ impl<'a> Paced<'a> {
                 received = context.env.timeout(LOOK, self.receive()) => received.unwrap_or_default(),
             };
             let mut failure = None;
-            for (lane, batch) in received {
+            for (at, batch) in received {
                 match batch {
-                    Some(Ok(batch)) => self.take(&mut feed, lane, batch).await?,
+                    Some(Ok(batch)) => self.buffer(&mut feed, at, batch).await?,
                     Some(Err(stop)) => failure = Some(stop),
-                    None => failure = Some(Failure::Fatal("no thread reads Kafka".to_owned()).into()),
+                    None => failure = Some(Failure::exit("no thread reads Kafka").into()),
                 }
             }
-            self.pass(&mut feed).await?;
+            self.run_steps(&mut feed).await?;
             if let Some(failure) = failure {
                 break Err(failure);
             }
@@ -151,11 +151,11 @@ impl<'a> Paced<'a> {
         ended
     }
 
-    /// A batch of each lane that wants one and has one.
+    /// Waits for input, and returns one batch from each reader that has one and is not paused.
     async fn receive(&mut self) -> Vec<(usize, Option<Result<Batch, Stop>>)> {
         poll_fn(|task| {
-            let wanting = self.lanes.iter_mut().enumerate().filter(|(at, _)| self.pacer.wants(*at));
-            let ready = Vec::from_iter(wanting.filter_map(|(at, lane)| match lane.batches.poll_recv(task) {
+            let wanting = self.readers.iter_mut().enumerate().filter(|(at, _)| self.pacer.wants(*at));
+            let ready = Vec::from_iter(wanting.filter_map(|(at, reader)| match reader.batches.poll_recv(task) {
                 Poll::Ready(batch) => Some((at, batch)),
                 Poll::Pending => None,
             }));
@@ -164,32 +164,36 @@ impl<'a> Paced<'a> {
         .await
     }
 
-    async fn take(&mut self, feed: &mut Feed<'_>, at: usize, mut batch: Batch) -> Outcome {
-        let (lane, times) = (&mut self.lanes[at], self.timing.field.of(&batch.rows));
+    /// Hands a batch of the reader at this index to the pacer.
+    async fn buffer(&mut self, feed: &mut Feed<'_>, at: usize, mut batch: Batch) -> Outcome {
+        let (reader, times) = (&mut self.readers[at], self.timing.field.of(&batch.rows));
         if let Some(&first) = times.first() {
-            if std::mem::take(&mut lane.may_have_gap) && self.timing.rule.watermark_of(first) >= self.timing.from_ms {
+            if std::mem::take(&mut reader.may_have_gap)
+                && self.timing.rule.watermark_of(first) >= self.timing.history_end_ms
+            {
                 let cause = format!(
                     "Kafka has deleted the beginning of partition {}, and what is left starts after the warmed history ends; warm \
                      the set with more, or set `when_expired: skip`",
-                    lane.partition
+                    reader.partition
                 );
                 return Err(Failure::fatal("taking over from the history", cause));
             }
-            lane.last_row = feed.context.env.now();
+            reader.last_row = feed.context.env.now();
         }
-        lane.next = batch.next.get(&lane.partition).copied().unwrap_or(lane.next);
+        reader.next = batch.next.get(&reader.partition).copied().unwrap_or(reader.next);
         feed.begin(&mut batch).await?;
         self.pacer.push(at, batch, times);
         Ok(())
     }
 
-    async fn pass(&mut self, feed: &mut Feed<'_>) -> Outcome {
+    /// Tells the pacer which partitions are idle, and carries out the steps that it plans.
+    async fn run_steps(&mut self, feed: &mut Feed<'_>) -> Outcome {
         let Context { env, monitor, .. } = feed.context;
-        for (at, lane) in self.lanes.iter().enumerate() {
-            // A partition that cannot be read is not idle.
-            let is_read = self.ends.borrow().get(&lane.partition).is_some_and(|end| lane.next >= *end);
-            let quiet = if env.now() - lane.last_row < self.timing.idle_after { Supply::Quiet } else { Supply::Idle };
-            self.pacer.set_supply(at, if is_read { quiet } else { Supply::More });
+        for (at, reader) in self.readers.iter().enumerate() {
+            // A partition without a leader has no known end, so it is never idle.
+            let is_caught_up = self.ends.borrow().get(&reader.partition).is_some_and(|end| reader.next >= *end);
+            let quiet = if env.now() - reader.last_row < self.timing.idle_after { Supply::Quiet } else { Supply::Idle };
+            self.pacer.set_supply(at, if is_caught_up { quiet } else { Supply::More });
         }
         let stored = |batch: &Batch, at: usize| {
             let (partition, position) = batch.origins[at];
@@ -205,18 +209,18 @@ impl<'a> Paced<'a> {
                 Step::Done(batch) => feed.end(&batch)?,
             }
         }
-        monitor.set_waiting_for(self.pacer.slowest().map(|at| self.lanes[at].partition));
+        monitor.set_waiting_for(self.pacer.slowest().map(|at| self.readers[at].partition));
         Ok(())
     }
 
-    /// Before any position passes them.
+    /// Counts the late and wild rows, and writes them to their topic. This must end before any position passes those rows.
     async fn divert(&self, context: &Context<'_>, steps: &[Step<Batch>]) -> Outcome {
         let (mut count, mut letters) = (0, Vec::new());
         for step in steps {
             if let Step::Rows(batch, rows, fate @ (Fate::Late | Fate::Wild)) = step {
                 count += rows.len() as u64;
                 let kept = rows.clone().filter(|_| self.timing.late.is_some());
-                letters.extend(kept.map(|at| self.timing.letter(batch, at, *fate)));
+                letters.extend(kept.map(|at| self.timing.dead_letter(batch, at, *fate)));
             }
         }
         if let Some(late) = self.timing.late.clone().filter(|_| count > 0) {

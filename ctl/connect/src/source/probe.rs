@@ -80,7 +80,7 @@ impl Probe {
         let asked = (&*self.settings.topic, self.broker.load(Ordering::Relaxed));
         *due = match native::topic_id(self.consumer.client(), asked, CONFIRM_TIMEOUT) {
             Ok(id) => match identity.with_topic(id).change_from(*identity) {
-                Some(change) => return Err(Failure::Transient(change.to_owned())),
+                Some(change) => return Err(Failure::retry(change)),
                 None => now + CONFIRMED_FOR,
             },
             Err(RDKafkaErrorCode::UnknownTopic | RDKafkaErrorCode::UnknownTopicOrPartition) => now + CONFIRMED_FOR,

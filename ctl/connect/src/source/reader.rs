@@ -105,7 +105,7 @@ pub(super) fn start(
         let mut reader = Reader { settings, probe, consumer, decoder, has_dead_letters, resumed, next, markers_passed };
         let read = move || {
             let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| reader.run(&queue)));
-            let crashed = |_| Err(Failure::Fatal("a thread that reads Kafka has crashed".to_owned()).into());
+            let crashed = |_| Err(Failure::exit("a thread that reads Kafka has crashed").into());
             if let Err(stop) = ended.unwrap_or_else(crashed) {
                 let _ = queue.blocking_send(Err(stop));
             }

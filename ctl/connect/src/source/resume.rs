@@ -36,7 +36,7 @@ pub(super) async fn resume(
     let is_new = survey.extents.keys().all(|&partition| producer.resume_position(partition).is_none());
     let takes_latest = is_new && spec.start == Start::Latest;
     if let Some(reason) = survey.outage().filter(|_| takes_latest) {
-        return Err(Failure::Transient(reason));
+        return Err(Failure::retry(reason));
     }
     let mut all = BTreeMap::new();
     for (&partition, extent) in &survey.extents {

@@ -38,10 +38,10 @@ pub(super) async fn watch(
         if let Some(survey) = news.take() {
             // The next attempt says what to do.
             if let Some(change) = survey.identity.change_from(identity) {
-                return Failure::Transient(change.to_owned());
+                return Failure::retry(change);
             }
             if let Some(partition) = survey.extents.keys().find(|partition| !offsets.contains_key(partition)) {
-                return Failure::Transient(format!("the topic has the new partition {partition}"));
+                return Failure::retry(format_args!("the topic has the new partition {partition}"));
             }
             for (partition, extent) in survey.extents.iter().filter_map(|(partition, it)| Some((*partition, (*it)?))) {
                 let held = known.get(&partition).filter(|(old, _)| old.stable == extent.stable && old.stable < old.end);

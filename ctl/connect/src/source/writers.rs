@@ -100,7 +100,7 @@ impl Writers {
     fn ask(&self, id: u32) -> Result<Option<Result<Schema, String>>, Refusal> {
         let (answer, answered) = oneshot::channel();
         let _ = self.questions.send(((id, self.language), answer));
-        let ended = |_| Err(Failure::Transient("the attempt has ended".to_owned()));
+        let ended = |_| Err(Failure::retry("the attempt has ended"));
         answered.blocking_recv().unwrap_or_else(ended).map_err(Refusal::Stop)
     }
 }
