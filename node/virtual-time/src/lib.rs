@@ -1,7 +1,7 @@
 //! An [`Env`] on one thread, whose clock jumps to the next timer when no task can run.
 //!
 //! Computing and disk access take no time in it, so a test may assert how long something took, and a lease ends only when the
-//! protocol lets it. Datagrams go through memory, without delay or loss. There are no threads and no TCP; the disk is real.
+//! protocol lets it. Datagrams go through memory, without delay, and by default without loss. There are no threads and no TCP; the disk is real.
 //! The simulator (`tests/sim`) does the same for whole clusters, with faults.
 
 mod net;
@@ -166,6 +166,12 @@ impl Runtime {
     #[must_use]
     #[allow(clippy::new_without_default, reason = "it reads and prints the seed")]
     pub fn new() -> Self {
+        Self::with_loss(0)
+    }
+
+    /// A runtime whose network loses one of every `lose_every` datagrams, or none if that is 0.
+    #[must_use]
+    pub fn with_loss(lose_every: u64) -> Self {
         let clock = Arc::new(ManualClock::new(START_NS, START_WALL_MS));
         let (timers, spawned, is_woken) = Default::default();
         let state = Arc::new(State { clock: clock.clone(), timers, spawned, is_woken });
@@ -173,7 +179,7 @@ impl Runtime {
             clock,
             random: Arc::new(SeededRandom::new(ringfleet_seed::seed())),
             executor: Arc::new(Virtual(state.clone())),
-            net: Arc::new(net::Loopback::default()),
+            net: Arc::new(net::Loopback::new(lose_every)),
             disk: Arc::new(OsDisk),
         });
         Self { state, env }

@@ -23,10 +23,19 @@ struct Inbox {
 struct Ports {
     inboxes: BTreeMap<u16, Inbox>,
     assigned: u16,
+    sent: u64,
+    /// Every datagram whose number is a multiple of this is lost. None is if this is 0.
+    lose_every: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Loopback(Arc<Mutex<Ports>>);
+
+impl Loopback {
+    pub(crate) fn new(lose_every: u64) -> Self {
+        Self(Arc::new(Mutex::new(Ports { lose_every, ..Ports::default() })))
+    }
+}
 
 impl Net for Loopback {
     fn bind_udp(&self, mut addr: SocketAddr) -> io::Result<UdpBinding> {
@@ -61,10 +70,16 @@ struct Socket {
 
 impl DatagramSocket for Socket {
     fn send(&self, datagram: Datagram<'_>) -> io::Result<()> {
-        let reader = lock(&self.ports).inboxes.get_mut(&datagram.destination.port()).and_then(|inbox| {
+        let mut ports = lock(&self.ports);
+        ports.sent += 1;
+        if ports.sent.is_multiple_of(ports.lose_every) {
+            return Ok(());
+        }
+        let reader = ports.inboxes.get_mut(&datagram.destination.port()).and_then(|inbox| {
             inbox.datagrams.push_back((self.addr, datagram.contents.to_vec()));
             inbox.reader.take()
         });
+        drop(ports);
         reader.into_iter().for_each(Waker::wake);
         Ok(())
     }
