@@ -145,14 +145,6 @@ fn message(number: u32, set: SetId, key: u64, kind: u16, flags: Flags, body: &[u
     Envelope::new(ActorId::client(SessionId(7), number), ActorId::new(set, key), kind, flags, body).expect("it fits")
 }
 
-/// Waits until something is true of the device's counters.
-fn until(device: &CudaDevice, done: impl Fn(&WorkerCounters) -> bool) {
-    let began = Instant::now();
-    while !done(&device.total()) {
-        assert!(began.elapsed() < wait(), "{:?}", device.total());
-    }
-}
-
 /// Pushes all as a driver does, until it is acknowledged: shards grow only while statuses are polled. Returns what came out meanwhile.
 fn push_while_shards_grow(device: &mut CudaDevice, envelopes: &[Envelope], earlier: u64) -> Vec<Envelope> {
     let (began, mut pushed, mut all, mut out) = (Instant::now(), 0, Vec::new(), [Envelope::default(); 1024]);
@@ -237,7 +229,9 @@ fn a_kernel_takes_in_other_types_while_it_works_and_keeps_all_it_has() {
     assert_eq!(answers, right);
     // Nothing was lost and nothing came twice.
     let (accepted, wanted) = (u64::from(KEYS) - refused, fed.get() * u64::from(ttl + 1));
-    until(&device, |total| total.resting() == 0 && total.in_flight() == 0 && total.handled >= wanted + accepted + 3);
+    await_total(&device, |total| {
+        total.resting() == 0 && total.in_flight() == 0 && total.handled >= wanted + accepted + 3
+    });
     let total = device.total();
     assert_eq!((total.handled, total.dead_total()), (wanted + accepted + 3, 0), "{total:?}");
     println!("{wanted} steps through three kernels");
@@ -261,7 +255,7 @@ fn what_waits_for_the_egress_holds_back_the_acknowledgement_and_the_flush_of_rou
             (sent, took) = (sent + 1, Instant::now());
         }
     }
-    until(&device, |total| total.dead_total() == sent);
+    await_total(&device, |total| total.dead_total() == sent);
     let done = device.total().ingress_done;
     assert!(sent > SLOTS && done <= SLOTS, "{done} of {sent} acknowledged, {SLOTS} verdicts can be read");
     // C3: the flush of routes is not told before what was sent by the old ones can be read.
@@ -273,7 +267,7 @@ fn what_waits_for_the_egress_holds_back_the_acknowledgement_and_the_flush_of_rou
     let verdicts = egress(&mut device, sent as usize);
     assert!(verdicts.iter().all(|v| v.as_verdict().is_some_and(|verdict| verdict.0 == Verdict::BadMessage)));
     await_status(&mut device, |status| *status == Status::RouteFlushed { version: 100 });
-    until(&device, |total| total.ingress_done == sent);
+    await_total(&device, |total| total.ingress_done == sent);
 }
 
 /// Asks with 1, 2, ... 512 under way at a time, to actors on all workers: some come to an idle worker alone, some beside others, and the host's
@@ -488,18 +482,14 @@ RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx) {
 }
 ";
 
+/// An actor type whose handler is the CUDA C++ in `text`.
+fn hand_written(name: &str, state_bytes: u32, max_sends: u32, kinds: &[&'static str], text: &str) -> DeviceType {
+    let kinds = kinds.iter().map(|name| Kind { name }).collect();
+    DeviceType { name: name.into(), state_bytes, layout_hash: 0, max_sends, draws: false, kinds, text: text.into() }
+}
+
 fn alarm() -> DeviceType {
-    let kinds =
-        ["Set", "Ring", "Forward", "Relay", "Asked", "Rung", "Done"].into_iter().map(|name| Kind { name }).collect();
-    DeviceType {
-        name: "alarm".into(),
-        state_bytes: 32,
-        layout_hash: 0,
-        max_sends: 4,
-        draws: false,
-        kinds,
-        text: ALARM.into(),
-    }
+    hand_written("alarm", 32, 4, &["Set", "Ring", "Forward", "Relay", "Asked", "Rung", "Done"], ALARM)
 }
 
 const ALARMS: SetId = SetId(3);
@@ -520,6 +510,7 @@ fn push_all(device: &mut CudaDevice, envelopes: &[Envelope]) {
     }
 }
 
+/// Waits until the device's counters satisfy `done`, and returns them.
 fn await_total(device: &CudaDevice, done: impl Fn(&WorkerCounters) -> bool) -> WorkerCounters {
     let began = Instant::now();
     loop {
@@ -600,16 +591,7 @@ RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx) {
 ";
 
 fn ticker() -> DeviceType {
-    let kinds = ["Tick", "Pass"].into_iter().map(|name| Kind { name }).collect();
-    DeviceType {
-        name: "ticker".into(),
-        state_bytes: 16,
-        layout_hash: 0,
-        max_sends: 2,
-        draws: false,
-        kinds,
-        text: TICKER.into(),
-    }
+    hand_written("ticker", 16, 2, &["Tick", "Pass"], TICKER)
 }
 
 /// Regression: timers that were due took all room before any ring was read.
@@ -754,16 +736,7 @@ RF_FN u32 handle(State &state, const Envelope &message, Ctx<MAX_SENDS> &ctx) {
 ";
 
 fn count() -> DeviceType {
-    let kinds = ["Begin", "Next", "More", "Asked", "Came"].into_iter().map(|name| Kind { name }).collect();
-    DeviceType {
-        name: "count".into(),
-        state_bytes: 48,
-        layout_hash: 0,
-        max_sends: 1,
-        draws: false,
-        kinds,
-        text: COUNT.into(),
-    }
+    hand_written("count", 48, 1, &["Begin", "Next", "More", "Asked", "Came"], COUNT)
 }
 
 /// Carries what leaves a device back into it, as an agent does for shards that have just come.
@@ -869,7 +842,9 @@ fn routes_from_the_egress_to_workers_lose_and_reorder_nothing_under_load() {
         assert_eq!(detour.carried, carried, "nothing leaves the device any more");
         opened += 1;
         let handled = device.total().handled;
-        until(&device, |total| total.handled == wanted || total.handled > handled + emulated::sized(1_000_000, 10_000));
+        await_total(&device, |total| {
+            total.handled == wanted || total.handled > handled + emulated::sized(1_000_000, 10_000)
+        });
         route(&mut detour, &mut device, &|_| RouteTarget::Egress);
     }
     assert!(opened > 1 && ended > 0, "{opened} opened, {ended} ended");

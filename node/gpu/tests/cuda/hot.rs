@@ -4,19 +4,9 @@ use super::*;
 
 /// Each hub tells its spokes numbers, one for each message that it gets.
 pub fn wheel() -> [DeviceType; 2] {
-    let named = |name: &str, kinds: &[&'static str], text: String| DeviceType {
-        name: name.into(),
-        state_bytes: 32,
-        layout_hash: 0,
-        max_sends: 1,
-        draws: false,
-        kinds: kinds.iter().map(|name| Kind { name }).collect(),
-        text,
-    };
-    let spoke = named("spoke", &["Mark", "Asked", "Marked"], SPOKE.into());
-    let hub =
-        named("hub", &["Through", "Break", "Mark"], format!("static constexpr u32 SPOKES = {};{HUB}", spoke.tag()));
-    [hub, spoke]
+    let spoke = hand_written("spoke", 32, 1, &["Mark", "Asked", "Marked"], SPOKE);
+    let text = format!("static constexpr u32 SPOKES = {};{HUB}", spoke.tag());
+    [hand_written("hub", 32, 1, &["Through", "Break", "Mark"], &text), spoke]
 }
 
 const HUB: &str = r"

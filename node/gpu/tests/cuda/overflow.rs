@@ -43,16 +43,7 @@ const SPILL_SLOTS: u64 = 2048;
 const POOL_MESSAGES: u64 = (10 << 20) / 64;
 
 pub(super) fn stream(name: &str) -> DeviceType {
-    let kinds = ["Emit", "Next", "Fork", "Arm", "Asked"].map(|name| Kind { name }).into();
-    DeviceType {
-        name: name.into(),
-        state_bytes: 32,
-        layout_hash: 0,
-        max_sends: 8,
-        draws: false,
-        kinds,
-        text: STREAM.into(),
-    }
+    hand_written(name, 32, 8, &["Emit", "Next", "Fork", "Arm", "Asked"], STREAM)
 }
 
 fn tell(set: SetId, key: u64, name: &'static str, body: [u64; 2]) -> Envelope {
