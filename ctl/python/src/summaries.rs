@@ -10,7 +10,7 @@ macro_rules! templates {
     ($($field:ident: $name:ident $kind:literal),*) => {
         $(#[summary(template = $kind)] pub struct $name;)*
 
-        /// One of each kind.
+        /// A template of each kind, which the Python compiler instantiates with a summary's settings.
         #[plain]
         #[derive(Default)]
         pub struct Templates { $(pub $field: $name),* }
@@ -33,7 +33,7 @@ pub fn use_all(all: &mut Templates) {
     Alarm::__use_all(&mut all.alarm);
 }
 
-/// By kind: the name of its template, and its fields.
+/// Describes each kind to the Python compiler: the name of its template, and the fields of its state.
 pub fn described() -> Value {
     let describe = |kind: Kind| {
         let definition = kind.definition();
@@ -50,7 +50,7 @@ pub fn summary_name(options: Vec<(String, String)>) -> PyResult<String> {
     Spec::of_options(&options).map(|spec| spec.to_string()).map_err(PyValueError::new_err)
 }
 
-/// Returns the new state and the bits of the result.
+/// Runs a method of the named summary. Returns the new state, and the bits of the method's result.
 #[pyfunction]
 pub fn summary_call(name: &str, state: &[u8], method: &str, args: Vec<u64>) -> PyResult<(Vec<u8>, u64)> {
     let (spec, mut state) = (Spec::of_name(name).filter(|spec| spec.bytes() == state.len()), state.to_vec());

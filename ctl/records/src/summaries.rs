@@ -1,6 +1,6 @@
 //! Shows the results of a state's windows and sketches in place of their buckets.
 //!
-//! The results are fields like any other. They lie behind the state, in a copy that is made for each row.
+//! The results are virtual fields. Each row's state is copied, and the results are appended to the copy.
 
 use std::borrow::Cow;
 
@@ -14,7 +14,7 @@ use crate::layout::{Field, Kind, Layout};
 const LIST_HEAD_BYTES: usize = 8;
 const PAIR_BYTES: usize = 16;
 
-/// One summary, and where its state begins.
+/// A summary's spec, and its byte offset in the state.
 #[derive(Clone, Debug)]
 pub(crate) struct Summary(Spec, usize);
 
@@ -40,7 +40,7 @@ fn write_list(spec: Spec, pairs: impl ExactSizeIterator<Item = (u64, u64)>, out:
     out.resize(end, 0);
 }
 
-/// The user's name and the settings, if these flattened fields begin with those of a summary.
+/// If these flattened fields begin with a summary's, returns the name of the user's field and the summary's spec.
 fn find(fields: &[Field], state_bytes: usize) -> Option<(&str, Spec)> {
     let prefix = fields[0].name.rsplit_once('.')?.0;
     let (name, spec) = prefix.rsplit_once('.')?;
@@ -71,7 +71,7 @@ impl Layout {
         self
     }
 
-    /// The bytes in which the fields lie: those of a row, and the results of its summaries.
+    /// The bytes to which the fields' offsets refer: the row, followed by the results of its summaries.
     #[inline]
     pub(crate) fn readable<'a>(&self, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, MessageError> {
         self.check(bytes.len())?;

@@ -1,16 +1,16 @@
-//! What actors know of event time. `docs/develop/windows.md` is the manual.
+//! Watermarks and alarms, for actors that work in event time. `docs/develop/windows.md` is the manual.
 #![allow(unsafe_code, reason = "`#[plain]` implements the traits that describe a struct's bytes")]
 
 use ringfleet_macros::{message, summary};
 
-/// The watermark behind the last row of a file. Every alarm fires at it.
+/// The final watermark, which follows the last row of a file and fires every alarm.
 pub const END_MS: u64 = i64::MAX as u64;
 
-/// What a source with event time broadcasts: it has sent every row before this time.
+/// The broadcast by which a source says that it has sent every row before this time.
 #[message]
 #[derive(Debug)]
 pub struct Watermark {
-    /// In Unix milliseconds.
+    /// The time, in Unix milliseconds.
     pub time_ms: u64,
 }
 

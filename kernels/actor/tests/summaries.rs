@@ -48,7 +48,7 @@ fn on_host(name: &str, state: &mut [u8], method: &str, args: &[u64]) -> u64 {
 }
 
 #[test]
-fn every_way_to_run_them_gives_the_same_bits() {
+fn summaries_give_the_same_bits_natively_interpreted_and_on_the_host() {
     let ty = Features::TYPE_DESCRIPTOR;
     let loaded = Loaded::new(&package::of(ty).unwrap().to_bytes(), interpret).unwrap();
     let (mut native, mut interpreted, mut host) = (StateSlot::new(ty), StateSlot::new(ty), vec![0; ty.state_bytes]);

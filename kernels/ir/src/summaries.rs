@@ -1,12 +1,16 @@
 //! Windows, sketches and alarms: fields of a state that summarise events in a fixed size. `docs/develop/windows.md` is the manual.
 //!
-//! Each kind is written once, as an `impl` in the handler language. `#[summary]` reads that text for devices, with `self.size` and
-//! the kind's two settings as constants. This crate compiles it for the host, where they are fields, for exports and for CPython.
-//! So a method must neither fault nor panic, whatever the bytes of its state are.
+//! Each kind is written once, as an `impl` in the handler language. `#[summary]` compiles that source for devices, with `self.size`
+//! and the kind's two settings as constants. This crate compiles the same source for exports and for CPython, with the size and the
+//! settings as fields. A method must therefore neither fault nor panic, whatever the bytes of its state are.
 //!
-//! In a layout, a summary is a struct with one field whose name is its [`Spec`]. Other settings thus make another layout.
+//! The names of a kind's fields are part of stored layouts, and those of its private methods and variables appear in packages.
+//!
+//! In a layout, a summary is a struct with one field whose name is its [`Spec`], so different settings make a different layout.
 
-/// Declares the state of a kind: its settings, its numbers, its arrays by descending alignment, and its public methods.
+/// Declares a kind: `Name(its two settings) { its scalars; its arrays, by descending alignment } its public methods`.
+///
+/// It generates the host's struct, `read` to decode that from a state's bytes, and `call` to run a method by name on those bytes.
 macro_rules! kind {
     (
         $(#[$doc:meta])*
@@ -43,7 +47,7 @@ macro_rules! kind {
                 let mut state = Self::read(spec, bytes);
                 let result = match (method, args) {
                     $((stringify!($method), &[$($arg),*]) => {
-                        super::words::Word::bits(state.$method($(super::words::Word::of($arg)),*))
+                        super::words::Word::to_word(state.$method($(super::words::Word::from_word($arg)),*))
                     })*
                     _ => return None,
                 };
@@ -72,58 +76,58 @@ mod words;
 pub use self::readable::Reading;
 pub use self::spec::{Spec, duration_ms};
 
-/// What a summary keeps.
+/// The data structure of a summary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Statistics over a sliding or tumbling window.
     Window,
-    /// A sum that fades.
+    /// An exponentially decaying sum.
     Decay,
     /// The latest values.
     Last,
-    /// The number of distinct items.
+    /// The number of distinct items, by HyperLogLog.
     Distinct,
-    /// A distribution.
+    /// A log-linear histogram.
     Quantiles,
-    /// The heaviest keys.
+    /// The heavy hitters, by Space-Saving.
     Top,
     /// A number for each of a few keys.
     Map,
-    /// A time that a watermark will reach.
+    /// A timer in event time.
     Alarm,
 }
 
 /// A field of a kind's state.
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
-    /// Its name.
+    /// The field's name.
     pub name: &'static str,
-    /// The Rust name of its type, or of its elements'.
+    /// The Rust name of the field's type, or of its element type if it is an array.
     pub ty: &'static str,
-    /// Whether it has [`Spec::size`] elements.
+    /// Whether the field is an array of [`Spec::size`] elements.
     pub is_array: bool,
 }
 
-/// All that is known of a kind.
+/// The source code and the state layout of a kind.
 #[derive(Debug)]
 pub struct Definition {
-    /// The first word of a [`Spec`].
+    /// The kind's name, which is the first word of a [`Spec`].
     pub name: &'static str,
-    /// Its file, which ends with its `impl`.
+    /// The kind's source file, which ends with its `impl`.
     pub text: &'static str,
-    /// What the text calls the two settings.
+    /// The names that the source gives to the two settings.
     pub settings: [&'static str; 2],
-    /// Its state.
+    /// The fields of the state, in the order of their offsets.
     pub fields: &'static [Field],
     call: fn(Spec, &mut [u8], &str, &[u64]) -> Option<u64>,
 }
 
 impl Kind {
-    /// All of them.
+    /// Every kind.
     pub const ALL: [Self; 8] =
         [Self::Window, Self::Decay, Self::Last, Self::Distinct, Self::Quantiles, Self::Top, Self::Map, Self::Alarm];
 
-    /// Its text and its state.
+    /// The kind's source code and state layout.
     #[must_use]
     pub fn definition(self) -> Definition {
         macro_rules! of {
@@ -151,7 +155,7 @@ impl Kind {
 }
 
 impl Spec {
-    /// Runs a method on the host. Its arguments and its result are the bits of numbers. `None` if there is no such method.
+    /// Runs a method on the host. The arguments and the result are the bits of numbers. `None` if there is no such method.
     ///
     /// # Panics
     /// If `state` is shorter than [`Spec::bytes`].

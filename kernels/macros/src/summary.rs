@@ -11,20 +11,20 @@ use syn::{Error, Expr, FnArg, ImplItem, ImplItemFn, Item, ItemStruct, Lit, Membe
 
 use crate::paths::actor_crate;
 
-/// The methods of all kinds. No number, string or vector has one of these names, because the macros know no types.
-const CHANGING: [&str; 8] = ["add", "discard", "fires", "put", "reset", "set", "set_earliest", "set_latest"];
+/// The public methods of all kinds. Macros see no types, so no method of a number, string or vector may have one of these names.
+const MUTATING: [&str; 8] = ["add", "discard", "fires", "put", "reset", "set", "set_earliest", "set_latest"];
 const READING: [&str; 18] = [
     "count", "covers", "end_ms", "error", "estimate", "has", "is_set", "key", "lookup", "maximum", "mean", "minimum",
     "quantile", "sum", "time_ms", "value", "variance", "weight",
 ];
 
-/// If this is the method of a summary: whether it changes that.
+/// Whether the summary method of this name mutates its summary. `None` if no summary has such a method.
 pub fn changes(name: &Ident) -> Option<bool> {
     let is_among = |names: &[&str]| names.iter().any(|known| name == known);
-    is_among(&CHANGING).then_some(true).or(is_among(&READING).then_some(false))
+    is_among(&MUTATING).then_some(true).or(is_among(&READING).then_some(false))
 }
 
-/// `template = "KIND"` is for the library of Python's compiler. Returns whether it is that.
+/// Parses the attribute's options. Also returns whether they are `template = "KIND"`, which the library of Python's compiler uses.
 fn read_spec(attr: TokenStream) -> Result<(Spec, bool)> {
     let mut options = Vec::new();
     let parser = syn::meta::parser(|meta| {
@@ -55,13 +55,13 @@ fn methods(definition: &Definition) -> Result<Vec<ImplItemFn>> {
     Ok(item.items.into_iter().filter_map(function).collect())
 }
 
-/// Turns the body of a method into that of a free function of `it`.
-struct Free<'a> {
+/// Rewrites a method's body for a free function: `self` becomes the parameter `it`, and the size and settings become constants.
+struct IntoFreeFunction<'a> {
     settings: [&'static str; 2],
     inner: &'a Ident,
 }
 
-impl VisitMut for Free<'_> {
+impl VisitMut for IntoFreeFunction<'_> {
     fn visit_expr_mut(&mut self, expr: &mut Expr) {
         visit_mut::visit_expr_mut(self, expr);
         let is_own = |base: &Expr| matches!(base, Expr::Path(path) if path.path.is_ident("self"));
@@ -81,7 +81,7 @@ impl VisitMut for Free<'_> {
     }
 }
 
-/// Variables in the texts have the names of methods.
+/// The name of a method's free function. The prefix keeps a variable with the method's name from shadowing the function.
 fn function_name(method: &Ident) -> Ident {
     format_ident!("summary_{method}")
 }
@@ -103,7 +103,7 @@ pub fn summary(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
     });
     let (mut functions, mut public, mut uses) = (Vec::new(), Vec::new(), Vec::new());
     for ImplItemFn { attrs, vis, sig, mut block, .. } in methods(&definition)? {
-        Free { settings: definition.settings, inner: &inner }.visit_block_mut(&mut block);
+        IntoFreeFunction { settings: definition.settings, inner: &inner }.visit_block_mut(&mut block);
         let (method, function, output) = (&sig.ident, function_name(&sig.ident), &sig.output);
         let mutability = sig.receiver().and_then(|receiver| receiver.mutability);
         let params = sig.inputs.iter().filter_map(|it| if let FnArg::Typed(param) = it { Some(param) } else { None });
@@ -130,7 +130,7 @@ pub fn summary(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
         });
         uses.push(quote!(#function(it, #(0_u8 as #types),*);));
     }
-    // A program has only the functions that are called.
+    // A program keeps only the functions that are called, so a template gets one that calls every method.
     let use_all = is_template.then(|| {
         functions.push(quote!(#[#krate::device_fn] fn use_all(it: &mut #ident) { #(#uses)* }));
         quote! {

@@ -1,4 +1,7 @@
-"""Windows, sketches and alarms, as fields of an actor. Their code is that of `kernels/ir/src/summaries`, here and in handlers."""
+"""Windows, sketches and alarms, as fields of an actor.
+
+The classes only declare the methods. Both CPython and compiled handlers run the code in `kernels/ir/src/summaries`.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +28,7 @@ def duration_text(duration: Duration) -> str:
 
 
 def _bits(value: Any, annotation: str) -> int:
+    """Returns an argument as the 64-bit word that the native code takes."""
     if annotation == "float":
         bits: int = struct.unpack("<Q", struct.pack("<d", value))[0]
         return bits
@@ -34,7 +38,7 @@ def _bits(value: Any, annotation: str) -> int:
 
 
 def _method(stub: _F) -> _F:
-    """Gives a method the body that its name has in the summary's kind."""
+    """Replaces a stub with a call of the native method of the same name. The annotations give the conversions."""
     signature = inspect.signature(stub)
 
     @functools.wraps(stub)
@@ -52,7 +56,10 @@ def _method(stub: _F) -> _F:
 # The stubs have no bodies.
 # mypy: disable-error-code="empty-body"
 class Summary:
-    """Declare one with its settings as the default of a field: `spent: rf.Sliding = rf.Sliding("1h")`."""
+    """The base of windows, sketches and alarms.
+
+    Declare a summary with its settings as the default of a field: `spent: rf.Sliding = rf.Sliding("1h")`.
+    """
 
     _type: SummaryType
     _state: bytes
@@ -79,41 +86,44 @@ class Summary:
 
     @_method
     def reset(self) -> None:
-        """Forgets everything."""
+        """Empties the summary, or cancels the alarm."""
 
 
 class _Window(Summary):
     @_method
     def add(self, at_ms: int, value: float = 1.0) -> bool:
-        """Counts an event in its bucket. Returns False if it is too old for that. A value that is not finite is skipped."""
+        """Adds an event to its bucket.
+
+        Returns False if that bucket has expired. A value that is not finite is skipped.
+        """
 
     @_method
     def count(self, at_ms: int) -> int:
-        """The events in the window that ends with the bucket of this time."""
+        """The number of events in the window that ends with the bucket of `at_ms`."""
 
     @_method
     def sum(self, at_ms: int) -> float:
-        """The sum of their values."""
+        """The sum of the values in the window."""
 
     @_method
     def mean(self, at_ms: int) -> float:
-        """Their mean, or NaN."""
+        """The mean of the values in the window, or NaN if it is empty."""
 
     @_method
     def variance(self, at_ms: int) -> float:
-        """Their sample variance, or NaN if there are fewer than two."""
+        """The sample variance of the values in the window, or NaN if there are fewer than two."""
 
     @_method
     def minimum(self, at_ms: int) -> float:
-        """The least, or NaN."""
+        """The least value in the window, or NaN if it is empty."""
 
     @_method
     def maximum(self, at_ms: int) -> float:
-        """The greatest, or NaN."""
+        """The greatest value in the window, or NaN if it is empty."""
 
     @_method
     def covers(self, at_ms: int) -> bool:
-        """Whether it still has every bucket of the window at this time."""
+        """Whether no bucket of the window at `at_ms` has expired."""
 
     @_method
     def end_ms(self) -> int:
@@ -121,36 +131,42 @@ class _Window(Summary):
 
 
 class Sliding(_Window):
-    """Statistics of the last `length` of event time, in steps of a bucket. It keeps older buckets for `lateness`."""
+    """A sliding window: statistics of the last `length` of event time.
+
+    The window advances by one bucket at a time. Older buckets are kept for `lateness`.
+    """
 
     def __init__(self, length: Duration, buckets: int = 12, *, lateness: Duration = "0s") -> None:
         super().__init__(sliding=duration_text(length), buckets=buckets, lateness=duration_text(lateness))
 
 
 class Tumbling(_Window):
-    """Statistics of periods of this `length`, counted from 1970. It keeps the last period, and older ones for `lateness`."""
+    """A tumbling window: statistics of periods of this `length`, counted from 1970.
+
+    The previous period is kept, and older ones for `lateness`.
+    """
 
     def __init__(self, length: Duration, *, lateness: Duration = "0s") -> None:
         super().__init__(tumbling=duration_text(length), lateness=duration_text(lateness))
 
 
 class Decay(Summary):
-    """A sum in which each value's weight halves every `half_life`."""
+    """An exponentially decaying sum: each value's weight halves every `half_life`."""
 
     def __init__(self, half_life: Duration) -> None:
         super().__init__(decay=duration_text(half_life))
 
     @_method
     def add(self, at_ms: int, value: float = 1.0) -> None:
-        """Counts an event with the weight of its time. A value that is not finite is skipped."""
+        """Adds an event with the weight of its age. A value that is not finite is skipped."""
 
     @_method
     def sum(self, at_ms: int) -> float:
-        """The weighted sum at this time, or at that of the latest event if that is later."""
+        """The weighted sum at `at_ms`, or at the time of the latest event if that is later."""
 
     @_method
     def weight(self, at_ms: int) -> float:
-        """The sum of the weights then: a count that fades."""
+        """The sum of the weights, which is a decaying count, at the same time as `sum`."""
 
     @_method
     def mean(self) -> float:
@@ -169,19 +185,19 @@ class Last(Summary):
 
     @_method
     def add(self, at_ms: int, value: float) -> bool:
-        """Puts an event in its place. Returns False if it is older than all of a full list."""
+        """Inserts an event by its time. Returns False if the list is full and all its events are later."""
 
     @_method
     def count(self) -> int:
-        """How many it has."""
+        """The number of values in the list."""
 
     @_method
     def value(self, age: int = 0) -> float:
-        """The value with so many later ones, or NaN."""
+        """The value at index `age`, where 0 is the latest, or NaN if there is none."""
 
     @_method
     def time_ms(self, age: int = 0) -> int:
-        """Its time, or 0."""
+        """The time of the value at index `age`, or 0 if there is none."""
 
     @_method
     def sum(self) -> float:
@@ -189,45 +205,48 @@ class Last(Summary):
 
     @_method
     def mean(self) -> float:
-        """Their mean, or NaN."""
+        """The mean of the values, or NaN if there is none."""
 
 
 class Distinct(Summary):
-    """The number of distinct items, with a standard error of `1.04 / sqrt(registers)`."""
+    """Counts distinct items by HyperLogLog, with a relative standard error of `1.04 / sqrt(registers)`."""
 
     def __init__(self, registers: int = 256) -> None:
         super().__init__(distinct=registers)
 
     @_method
     def add(self, item: int) -> None:
-        """Notes an item."""
+        """Adds an item."""
 
     @_method
     def estimate(self) -> float:
-        """About how many distinct items it has seen."""
+        """The estimated number of distinct items."""
 
 
 class Quantiles(Summary):
-    """The distribution of values from `low` to `high`. A quantile `x` is off by at most `error * (1 + abs(x))`."""
+    """A log-linear histogram of values from `low` to `high`.
+
+    A quantile `x` is off by at most `error * (1 + abs(x))`.
+    """
 
     def __init__(self, high: float, *, low: float = 0.0, error: float = 0.05) -> None:
         super().__init__(quantiles=high, low=low, error=error)
 
     @_method
     def add(self, value: float) -> bool:
-        """Counts a value. Returns False if it is beyond the range. One that is not finite is skipped."""
+        """Counts a value. Returns False if it is out of range. A value that is not finite is skipped."""
 
     @_method
     def count(self) -> int:
-        """How many values it has counted."""
+        """The number of values."""
 
     @_method
     def quantile(self, q: float) -> float:
-        """About the least value that a share `q` of all do not exceed, or NaN."""
+        """The approximate `q`-quantile, by nearest rank, or NaN without values."""
 
 
 class Top(Summary):
-    """The `size` heaviest keys. It has every key with more than `1 / size` of all weight."""
+    """The `size` heaviest keys, by Space-Saving. Every key with more than `1 / size` of all weight is listed."""
 
     def __init__(self, size: int) -> None:
         super().__init__(top=size)
@@ -238,23 +257,23 @@ class Top(Summary):
 
     @_method
     def count(self) -> int:
-        """How many keys it has."""
+        """The number of listed keys."""
 
     @_method
     def key(self, rank: int = 0) -> int:
-        """The key with so many heavier ones, or 0."""
+        """The key of this rank, where 0 is the heaviest, or 0 if there is none."""
 
     @_method
     def weight(self, rank: int = 0) -> int:
-        """At least its weight, or 0."""
+        """An upper bound on the weight of the key of this rank, or 0 if there is none."""
 
     @_method
     def error(self, rank: int = 0) -> int:
-        """The most by which that is too high."""
+        """The most by which `weight` overestimates the key of this rank."""
 
     @_method
     def estimate(self, key: int) -> int:
-        """The weight of this key, or 0 if it is not among them."""
+        """An upper bound on the weight of this key if it is listed, or else 0."""
 
 
 class Map(Summary):
@@ -269,7 +288,7 @@ class Map(Summary):
 
     @_method
     def add(self, key: int, amount: float = 1.0) -> bool:
-        """Adds to the value of a key, which starts at 0. Returns as `put`."""
+        """Adds to the value of a key, which starts at 0. Returns False if the key is new and the map is full."""
 
     @_method
     def lookup(self, key: int, absent: float = 0.0) -> float:
@@ -277,7 +296,7 @@ class Map(Summary):
 
     @_method
     def has(self, key: int) -> bool:
-        """Whether it has the key."""
+        """Whether the map has the key."""
 
     @_method
     def discard(self, key: int) -> bool:
@@ -285,15 +304,15 @@ class Map(Summary):
 
     @_method
     def count(self) -> int:
-        """How many keys it has."""
+        """The number of keys in the map."""
 
     @_method
     def key(self, at: int) -> int:
-        """The key with so many lower ones, or 0."""
+        """The key at index `at` in ascending order, or 0 if there is none."""
 
     @_method
     def value(self, at: int) -> float:
-        """Its value, or NaN."""
+        """The value of the key at index `at`, or NaN if there is none."""
 
 
 class Alarm(Summary):
@@ -304,24 +323,24 @@ class Alarm(Summary):
 
     @_method
     def set(self, at_ms: int) -> None:
-        """Sets it, in place of any other time."""
+        """Sets the alarm, and replaces any time that was set."""
 
     @_method
     def set_earliest(self, at_ms: int) -> None:
-        """Sets it, unless it is set to an earlier time."""
+        """Sets the alarm, unless it is already set to an earlier time."""
 
     @_method
     def set_latest(self, at_ms: int) -> None:
-        """Sets it, unless it is set to a later time."""
+        """Sets the alarm, unless it is already set to a later time."""
 
     @_method
     def is_set(self) -> bool:
-        """Whether it is set."""
+        """Whether the alarm is set."""
 
     @_method
     def time_ms(self) -> int:
-        """The time that it is set to, or 0."""
+        """The time to which the alarm is set, or 0."""
 
     @_method
     def fires(self, watermark_ms: int) -> bool:
-        """Whether this watermark has reached its time. If so, it is no longer set."""
+        """Whether this watermark has reached the alarm's time. If so, the alarm is cleared."""

@@ -1,13 +1,13 @@
-//! A sum in which each value's weight halves every `half_life_ms`.
+//! An exponentially decaying sum: each value's weight halves every `half_life_ms` of event time.
 
 kind! {
-    /// `total` and `weights` are as of `latest_ms`.
+    /// `total` is the weighted sum of the values and `weights` the sum of their weights, both as of `latest_ms`.
     Decay(half_life_ms, unused) { latest_ms: u64, total: f64, weights: f64; }
     add(at_ms, value) sum(at_ms) weight(at_ms) mean() end_ms() reset()
 }
 
 impl Decay {
-    /// Counts an event with the weight of its time, so none is too old. A value that is not finite is skipped.
+    /// Adds an event with the weight of its age, so no event is too old. A value that is not finite is skipped.
     pub fn add(&mut self, at_ms: u64, value: f64) {
         if !value.is_finite() {
             return;
@@ -23,7 +23,9 @@ impl Decay {
         }
     }
 
-    /// What remains of 1 after so long. Taylor's series needs 17 terms for the part below one half-life.
+    /// The decay factor `2^(-age_ms / half_life_ms)`, from basic operations only, so that every device gives the same bits.
+    ///
+    /// Whole half-lives go into the float's exponent. For the rest, Horner's rule evaluates the Taylor series of `17! * e^x`.
     fn factor(&self, age_ms: u64) -> f64 {
         let halvings = age_ms / self.half_life_ms;
         if halvings > 1000 {
@@ -39,17 +41,17 @@ impl Decay {
         coefficient / series * f64::from_bits((1023 - halvings) << 52)
     }
 
-    /// The weighted sum at this time, or at that of the latest event if that is later.
+    /// The weighted sum at `at_ms`, or at the time of the latest event if that is later.
     pub fn sum(&self, at_ms: u64) -> f64 {
         self.total * self.factor(at_ms.saturating_sub(self.latest_ms))
     }
 
-    /// The sum of the weights then: a count that fades.
+    /// The sum of the weights, which is a decaying count, at the same time as `sum`.
     pub fn weight(&self, at_ms: u64) -> f64 {
         self.weights * self.factor(at_ms.saturating_sub(self.latest_ms))
     }
 
-    /// The weighted mean, which time does not change. NaN without events.
+    /// The weighted mean, or NaN without events. Decay does not change the mean.
     pub fn mean(&self) -> f64 {
         self.total / self.weights
     }

@@ -1,13 +1,13 @@
-//! The `size` latest values by event time.
+//! The `size` latest values by event time, kept in order by insertion.
 
 kind! {
-    /// The first `used` entries count, the latest first.
+    /// The first `used` entries are valid, the latest first.
     Last(unused, unused_too) { used: u64; times: u64, values: f64 }
     add(at_ms, value) count() value(age) time_ms(age) sum() mean() reset()
 }
 
 impl Last {
-    /// Puts an event in its place, before those of the same time. Returns false if it is older than all of a full list.
+    /// Inserts an event, as the latest of those with its time. Returns false if the list is full and all its events are later.
     pub fn add(&mut self, at_ms: u64, value: f64) -> bool {
         let used = self.count() as usize;
         if used == self.size && at_ms < self.times[self.size - 1] {
@@ -28,17 +28,17 @@ impl Last {
         true
     }
 
-    /// How many it has.
+    /// The number of values in the list.
     pub fn count(&self) -> u64 {
         self.used.min(self.size as u64)
     }
 
-    /// The value with so many later ones, or NaN.
+    /// The value at index `age`, where 0 is the latest, or NaN if there is none.
     pub fn value(&self, age: u64) -> f64 {
         if age < self.count() { self.values[age as usize] } else { f64::NAN }
     }
 
-    /// Its time, or 0.
+    /// The time of the value at index `age`, or 0 if there is none.
     pub fn time_ms(&self, age: u64) -> u64 {
         if age < self.count() { self.times[age as usize] } else { 0 }
     }
@@ -55,7 +55,7 @@ impl Last {
         sum
     }
 
-    /// Their mean, or NaN.
+    /// The mean of the values, or NaN if there is none.
     pub fn mean(&self) -> f64 {
         self.sum() / self.count() as f64
     }

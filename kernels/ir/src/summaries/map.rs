@@ -1,7 +1,7 @@
-//! A number for each of at most `size` keys.
+//! A map from at most `size` keys to numbers, as a sorted array.
 
 kind! {
-    /// The first `used` entries count, by ascending key.
+    /// The first `used` entries are valid, by ascending key.
     Map(unused, unused_too) { used: u64; keys: u64, values: f64 }
     put(key, value) add(key, amount) lookup(key, absent) has(key) discard(key) count() key(at) value(at) reset()
 }
@@ -29,13 +29,13 @@ impl Map {
         true
     }
 
-    /// Adds to the value of a key, which starts at 0. Returns as `put`.
+    /// Adds to the value of a key, which starts at 0. Returns false if the key is new and the map is full.
     pub fn add(&mut self, key: u64, amount: f64) -> bool {
         let value = self.lookup(key, 0.0) + amount;
         self.put(key, value)
     }
 
-    /// Where the key is, or belongs.
+    /// The lower bound of the key: its index, or the index at which it would be inserted.
     fn place(&self, key: u64) -> usize {
         for at in 0..self.size {
             if at as u64 == self.used || self.keys[at] >= key {
@@ -55,7 +55,7 @@ impl Map {
         if self.is_at(at, key) { self.values[at] } else { absent }
     }
 
-    /// Whether it has the key.
+    /// Whether the map has the key.
     pub fn has(&self, key: u64) -> bool {
         self.is_at(self.place(key), key)
     }
@@ -76,17 +76,17 @@ impl Map {
         true
     }
 
-    /// How many keys it has.
+    /// The number of keys in the map.
     pub fn count(&self) -> u64 {
         self.used.min(self.size as u64)
     }
 
-    /// The key with so many lower ones, or 0.
+    /// The key at index `at` in ascending order, or 0 if there is none.
     pub fn key(&self, at: u64) -> u64 {
         if at < self.count() { self.keys[at as usize] } else { 0 }
     }
 
-    /// Its value, or NaN.
+    /// The value of the key at index `at`, or NaN if there is none.
     pub fn value(&self, at: u64) -> f64 {
         if at < self.count() { self.values[at as usize] } else { f64::NAN }
     }

@@ -1,13 +1,16 @@
-//! A histogram whose buckets grow with the value: the bits of `1 + |x|` without the last `shift`. The first `negatives` are below 0.
+//! A log-linear histogram: each power of two is divided into buckets of equal width, which bounds the relative error.
+//!
+//! The bucket of `x` follows from the exponent and the leading mantissa bits of `1 + |x|`: its bits without the lowest `shift`.
+//! The first `negatives` buckets hold the negative values, mirrored.
 
 kind! {
-    /// `low` and `high` are exact.
+    /// `total` counts the values. `low` and `high` are their exact minimum and maximum.
     Quantiles(shift, negatives) { total: u64, low: f64, high: f64; counts: u32 }
     add(value) count() quantile(q) reset()
 }
 
 impl Quantiles {
-    /// Counts a value. Returns false if it is beyond the buckets, and so counts in the outermost. One that is not finite is skipped.
+    /// Counts a value. Returns false if it is out of range; it then counts in the outermost bucket. A value that is not finite is skipped.
     pub fn add(&mut self, value: f64) -> bool {
         if !value.is_finite() {
             return true;
@@ -26,12 +29,12 @@ impl Quantiles {
         at == wanted
     }
 
-    /// How many values it has counted.
+    /// The number of values.
     pub fn count(&self) -> u64 {
         self.total
     }
 
-    /// About the least value that a share `q` of all do not exceed. It is exact for 0 and 1, and NaN without values.
+    /// The approximate `q`-quantile, by nearest rank. The result is exact if `q` is 0 or 1, and NaN without values.
     pub fn quantile(&self, q: f64) -> f64 {
         if self.total == 0 || q.is_nan() {
             return f64::NAN;
@@ -50,6 +53,7 @@ impl Quantiles {
         self.low
     }
 
+    /// The midpoint of a bucket, clamped to the least and the greatest value seen.
     fn middle(&self, at: u64) -> f64 {
         let is_negative = self.negatives > at;
         let step = if is_negative { self.negatives - 1 - at } else { at - self.negatives };

@@ -17,16 +17,16 @@ pub enum Reading {
     Whole(u64),
     /// Any other number.
     Number(f64),
-    /// Whether something holds.
+    /// A bool.
     Flag(bool),
-    /// The names of two numbers, and at most [`Spec::size`] pairs of them.
+    /// A list of at most [`Spec::size`] pairs of an integer and a float, with the names of the two.
     Numbers([&'static str; 2], Vec<(u64, f64)>),
-    /// The same, if both are whole.
+    /// A list of at most [`Spec::size`] pairs of integers, with the names of the two.
     Wholes([&'static str; 2], Vec<(u64, u64)>),
 }
 
 impl Spec {
-    /// The results of a state, by name. Those of windows are as of its latest event.
+    /// The results of a state, by name. The results of a window or a decay are as of the latest event.
     ///
     /// # Panics
     /// If `state` is shorter than [`Spec::bytes`].

@@ -1,14 +1,18 @@
-//! A ring of `size` buckets of event time, of which `span` make a window. Bucket `b` has the times from `b * width_ms` on.
+//! Sliding and tumbling windows, pre-aggregated in buckets (panes) of event time.
+//!
+//! Bucket `b` covers `width_ms` from `b * width_ms` on, and a window is `span` consecutive buckets. A ring buffer keeps the `size`
+//! buckets up to `newest`, bucket `b` in slot `b % size`. The buckets beyond `span` allow for late events.
 
 kind! {
-    /// `squares` are the sums of squared distances from each bucket's mean. `highs` are ranks, and `lows` their complements.
-    /// All of an empty bucket is zero, so that reading needs no branch.
+    /// Per bucket, `squares` is the sum of squared deviations from the bucket's mean (M2). `highs` is the maximum's *rank*, which
+    /// is an order-preserving encoding of a float as an integer. `lows` is the complement of the minimum's rank, so both only grow.
+    /// An empty bucket is all zeroes, which is neutral for every aggregate, so reading needs no branch.
     Window(width_ms, span) { newest: u64; sums: f64, squares: f64, lows: u64, highs: u64, counts: u32 }
     add(at_ms, value) count(at_ms) sum(at_ms) mean(at_ms) variance(at_ms) minimum(at_ms) maximum(at_ms) covers(at_ms) end_ms() reset()
 }
 
 impl Window {
-    /// Counts an event in its bucket. Returns false if that has left the ring. A value that is not finite is skipped.
+    /// Adds an event to its bucket. Returns false if that bucket has expired. A value that is not finite is skipped.
     pub fn add(&mut self, at_ms: u64, value: f64) -> bool {
         let bucket = at_ms / self.width_ms;
         if bucket > self.newest {
@@ -29,10 +33,12 @@ impl Window {
         let slot = (bucket % self.size as u64) as usize;
         let before = self.counts[slot];
         if before > 0 {
+            // Welford's update, which avoids the cancellation in a sum of squares.
             let distance = value - self.sums[slot] / before as f64;
             self.squares[slot] += distance * distance * (before as f64 / (before as f64 + 1.0));
         }
-        // Ranks are in the order of their numbers, and neither 0 nor its complement.
+        // Order-preserving float encoding: flip all bits of a negative number, and the sign bit of any other. No finite
+        // number gives all zeroes or all ones, so 0 can mark an empty bucket in `highs` and in `lows`.
         let rank = if value.to_bits() >> 63 == 1 { !value.to_bits() } else { value.to_bits() | (1 << 63) };
         self.lows[slot] = self.lows[slot].max(!rank);
         self.highs[slot] = self.highs[slot].max(rank);
@@ -41,6 +47,7 @@ impl Window {
         true
     }
 
+    /// Clears the bucket in this slot.
     fn empty(&mut self, slot: usize) {
         self.counts[slot] = 0;
         self.sums[slot] = 0.0;
@@ -49,20 +56,20 @@ impl Window {
         self.highs[slot] = 0;
     }
 
-    /// The number with this rank, or NaN if the rank is that of no event.
+    /// Decodes a rank. The mark of an empty bucket gives NaN.
     fn of_rank(&self, rank: u64) -> f64 {
         let value = f64::from_bits(if rank >> 63 == 1 { rank ^ (1 << 63) } else { !rank });
         if value.is_finite() { value } else { f64::NAN }
     }
 
-    /// The slot of the window's oldest bucket in the ring, and how many follow from there.
+    /// The part of the window that the ring holds: the slot of its oldest bucket, and the number of buckets.
     fn reach(&self, at_ms: u64) -> (usize, u64) {
         let last = at_ms / self.width_ms;
         let first = last.saturating_sub(self.span - 1).max(self.newest.saturating_sub(self.size as u64 - 1));
         ((first % self.size as u64) as usize, last.min(self.newest).saturating_add(1).saturating_sub(first))
     }
 
-    /// The count and the sum, in one pass.
+    /// The count and the sum of the window, in one pass.
     fn totals(&self, at_ms: u64) -> (u64, f64) {
         let (mut slot, buckets) = self.reach(at_ms);
         let (mut count, mut sum) = (0_u64, 0.0_f64);
@@ -77,23 +84,23 @@ impl Window {
         (count, sum)
     }
 
-    /// The events in the window that ends with the bucket of this time.
+    /// The number of events in the window that ends with the bucket of `at_ms`.
     pub fn count(&self, at_ms: u64) -> u64 {
         self.totals(at_ms).0
     }
 
-    /// The sum of their values.
+    /// The sum of the values in the window.
     pub fn sum(&self, at_ms: u64) -> f64 {
         self.totals(at_ms).1
     }
 
-    /// Their mean, or NaN if there is none.
+    /// The mean of the values in the window, or NaN if it is empty.
     pub fn mean(&self, at_ms: u64) -> f64 {
         let (count, sum) = self.totals(at_ms);
         sum / count as f64
     }
 
-    /// Their sample variance, or NaN if there are fewer than two.
+    /// The sample variance of the values in the window, or NaN if there are fewer than two.
     pub fn variance(&self, at_ms: u64) -> f64 {
         let (count, sum) = self.totals(at_ms);
         if count < 2 {
@@ -101,6 +108,7 @@ impl Window {
         }
         let mean = sum / count as f64;
         let (mut slot, buckets) = self.reach(at_ms);
+        // Chan's merge, for all buckets at once: each adds its own M2, and its mean's deviation weighted by its count.
         let mut squares = 0.0_f64;
         for step in 0..self.span {
             if step == buckets {
@@ -113,7 +121,7 @@ impl Window {
         squares / (count - 1) as f64
     }
 
-    /// The least, or NaN.
+    /// The least value in the window, or NaN if it is empty.
     pub fn minimum(&self, at_ms: u64) -> f64 {
         let (mut slot, buckets) = self.reach(at_ms);
         let mut low = 0_u64;
@@ -127,7 +135,7 @@ impl Window {
         self.of_rank(!low)
     }
 
-    /// The greatest, or NaN.
+    /// The greatest value in the window, or NaN if it is empty.
     pub fn maximum(&self, at_ms: u64) -> f64 {
         let (mut slot, buckets) = self.reach(at_ms);
         let mut high = 0_u64;
@@ -141,7 +149,7 @@ impl Window {
         self.of_rank(high)
     }
 
-    /// Whether the ring still has every bucket of the window at this time.
+    /// Whether no bucket of the window at `at_ms` has expired.
     pub fn covers(&self, at_ms: u64) -> bool {
         (at_ms / self.width_ms).saturating_sub(self.span - 1) >= self.newest.saturating_sub(self.size as u64 - 1)
     }

@@ -13,9 +13,9 @@ const MANTISSA_BITS: u64 = 52;
 /// A kind with its settings. Its text, such as `sliding_13_300000_12`, is stored in layouts and must keep its meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spec {
-    /// What it keeps.
+    /// The data structure.
     pub kind: Kind,
-    /// The length of its arrays.
+    /// The length of the state's arrays.
     pub size: usize,
     /// See [`Definition::settings`](super::Definition::settings).
     pub settings: [u64; 2],
@@ -30,7 +30,7 @@ impl fmt::Display for Spec {
 /// Reads a whole number with the unit `ms`, `s`, `m`, `h` or `d`.
 ///
 /// # Errors
-/// What to write instead.
+/// If the text is no such duration. The message says what to write instead.
 pub fn duration_ms(text: &str) -> Result<u64, String> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
@@ -40,6 +40,7 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("`{text}` is no duration of at most 100 years; write one like 500ms, 30s, 5m, 1h or 7d"))
 }
 
+/// The options that have not been read yet.
 struct Options<'a>(Vec<(&'a str, &'a str)>);
 
 impl Options<'_> {
@@ -58,6 +59,7 @@ fn count(name: &str, text: &str) -> Result<u64, String> {
     count.ok_or_else(|| format!("`{name}` is from 1 to {STATE_BYTES_MAX}, not `{text}`"))
 }
 
+/// The size and the settings of a window of `span` buckets. The ring has at least one more bucket, for late events.
 fn window(length: &str, span: u64, options: &mut Options<'_>) -> Result<(u64, [u64; 2]), String> {
     let length_ms = duration_ms(length)?;
     if length_ms == 0 || !length_ms.is_multiple_of(span) {
@@ -67,6 +69,7 @@ fn window(length: &str, span: u64, options: &mut Options<'_>) -> Result<(u64, [u
     Ok((span + lateness_ms.div_ceil(width_ms).max(1), [width_ms, span]))
 }
 
+/// The size and the settings of a histogram that keeps the fewest mantissa bits with which it meets the error bound.
 fn quantiles(high: &str, options: &mut Options<'_>) -> Result<(u64, [u64; 2]), String> {
     let (low, error) = (options.number("low", 0.0)?, options.number("error", 0.05)?);
     let high = high.parse::<f64>().ok().filter(|high| high.is_finite() && *high >= 0.0 && low <= 0.0);
@@ -82,7 +85,7 @@ impl Spec {
     /// Reads options such as `[("sliding", "1h"), ("buckets", "12")]`, of which the first names the kind.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// If an option is unknown or out of range. The message names it.
     pub fn of_options(options: &[(&str, &str)]) -> Result<Self, String> {
         let (&(name, value), rest) = options.split_first().unwrap_or((&("", ""), &[]));
         let mut rest = Options(rest.to_vec());
@@ -111,7 +114,7 @@ impl Spec {
         spec.check().map(|()| spec)
     }
 
-    /// Reads its own text.
+    /// Parses a spec's text, as a layout stores it.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         let [kind, size, a, b] = *Vec::from_iter(name.split('_')) else { return None };
@@ -120,7 +123,8 @@ impl Spec {
         spec.check().ok().map(|()| spec)
     }
 
-    /// The one that the compiler of Python replaces with any other. Its numbers occur nowhere else in the texts.
+    /// The spec with which the library of Python's compiler has each kind. Its numbers are markers, which that compiler replaces
+    /// with a summary's own size and settings, so they must occur nowhere else in the source of a kind.
     #[must_use]
     pub fn template(kind: Kind) -> Self {
         Self { kind, size: 37, settings: [0x5EED_0001, 0x5EED_0002] }
@@ -143,7 +147,7 @@ impl Spec {
         }
     }
 
-    /// The size of its state, with padding.
+    /// The size of the state, with padding.
     #[must_use]
     pub fn bytes(self) -> usize {
         let bytes = self.kind.definition().fields.iter().map(|field| {

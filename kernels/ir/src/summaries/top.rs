@@ -1,7 +1,7 @@
-//! The heaviest keys, by Space-Saving (Metwally and others, 2005): a new key takes the place and the weight of the lightest.
+//! Heavy hitters by Space-Saving (Metwally and others, 2005): in a full list, a new key evicts the lightest and inherits its weight.
 
 kind! {
-    /// The first `used` entries count, the heaviest first. An error is the weight that a key has inherited.
+    /// The first `used` entries are valid, the heaviest first. `errors` has the weight that each key has inherited.
     Top(unused, unused_too) { used: u64; keys: u64, weights: u64, errors: u64 }
     add(key, weight) count() key(rank) weight(rank) error(rank) estimate(key) reset()
 }
@@ -36,7 +36,7 @@ impl Top {
         self.errors[at] = error;
     }
 
-    /// The key's rank, or else the number of entries.
+    /// The key's rank, or the number of entries if the key is not listed.
     fn find(&self, key: u64) -> usize {
         for at in 0..self.size {
             if at as u64 == self.used || self.keys[at] == key {
@@ -46,27 +46,27 @@ impl Top {
         self.size
     }
 
-    /// How many keys it has.
+    /// The number of listed keys.
     pub fn count(&self) -> u64 {
         self.used.min(self.size as u64)
     }
 
-    /// The key with so many heavier ones, or 0.
+    /// The key of this rank, where 0 is the heaviest, or 0 if there is none.
     pub fn key(&self, rank: u64) -> u64 {
         if rank < self.count() { self.keys[rank as usize] } else { 0 }
     }
 
-    /// At least its weight, or 0.
+    /// An upper bound on the weight of the key of this rank, or 0 if there is none.
     pub fn weight(&self, rank: u64) -> u64 {
         if rank < self.count() { self.weights[rank as usize] } else { 0 }
     }
 
-    /// The most by which that is too high.
+    /// The most by which `weight` overestimates the key of this rank.
     pub fn error(&self, rank: u64) -> u64 {
         if rank < self.count() { self.errors[rank as usize] } else { 0 }
     }
 
-    /// The weight of this key, or 0 if it is not among them.
+    /// An upper bound on the weight of this key if it is listed, or else 0.
     pub fn estimate(&self, key: u64) -> u64 {
         self.weight(self.find(key) as u64)
     }

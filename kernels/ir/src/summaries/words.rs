@@ -1,19 +1,19 @@
-//! The numbers of summaries as bits and as bytes.
+//! Converts the numbers of summaries to and from 64-bit words, for calls by name, and to and from a state's bytes.
 
-/// A number, or nothing, in the lower bits of a word.
+/// A number, a bool or `()`, which travels in the lower bits of a word.
 pub(super) trait Word {
-    fn of(bits: u64) -> Self;
-    fn bits(self) -> u64;
+    fn from_word(bits: u64) -> Self;
+    fn to_word(self) -> u64;
 }
 
 macro_rules! words {
     ($($ty:ty: |$bits:pat_param| $of:expr, |$value:pat_param| $to:expr;)*) => { $(
         impl Word for $ty {
-            fn of($bits: u64) -> Self {
+            fn from_word($bits: u64) -> Self {
                 $of
             }
 
-            fn bits(self) -> u64 {
+            fn to_word(self) -> u64 {
                 let $value = self;
                 $to
             }
@@ -27,19 +27,21 @@ words! {
     u8: |bits| bits as u8, |value| value.into();
     u32: |bits| bits as u32, |value| value.into();
     u64: |bits| bits, |value| value;
-    // Handlers store one NaN only.
+    // NaN is made canonical, as it is when a handler stores one.
     f64: |bits| f64::from_bits(bits), |value| if value.is_nan() { 0x7ff8 << 48 } else { value.to_bits() };
 }
 
+/// Reads a little-endian value from the front of `bytes`, and advances past it.
 pub(super) fn take<T: Word>(bytes: &mut &[u8]) -> T {
     let (mut word, own);
     (word, (own, *bytes)) = ([0; 8], bytes.split_at(size_of::<T>()));
     word[..own.len()].copy_from_slice(own);
-    T::of(u64::from_le_bytes(word))
+    T::from_word(u64::from_le_bytes(word))
 }
 
+/// Writes a little-endian value to the front of `bytes`, and advances past it.
 pub(super) fn put<T: Word>(bytes: &mut &mut [u8], value: T) {
     let own;
     (own, *bytes) = std::mem::take(bytes).split_at_mut(size_of::<T>());
-    own.copy_from_slice(&value.bits().to_le_bytes()[..size_of::<T>()]);
+    own.copy_from_slice(&value.to_word().to_le_bytes()[..size_of::<T>()]);
 }

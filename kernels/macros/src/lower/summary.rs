@@ -10,7 +10,8 @@ use crate::ir::ExprKind;
 use crate::paths::actor_crate;
 use crate::summary::changes;
 
-/// For a part of the state: an expression of its type that is never evaluated. Its method says which text is called.
+/// Returns an expression, never evaluated, with the type of this part of the state, so that rustc resolves the summary's method.
+/// `None` if the place is not reached through `self`.
 fn typed(place: &Syntax, actor: &Ident) -> Option<TokenStream> {
     match place {
         Syntax::Path(path) if path.path.is_ident("self") => {
@@ -24,7 +25,7 @@ fn typed(place: &Syntax, actor: &Ident) -> Option<TokenStream> {
 }
 
 impl Lowering<'_> {
-    /// `None` if it is another call.
+    /// Lowers a call of a summary's method. `None` for any other call.
     pub(super) fn summary_call(&mut self, call: &ExprMethodCall) -> Result<Option<ExprKind>> {
         let Some(mutable) = changes(&call.method) else { return Ok(None) };
         let Some(typed) = typed(&call.receiver, self.known.actor) else { return Ok(None) };
