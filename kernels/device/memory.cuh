@@ -114,12 +114,16 @@ RF_FN void *kept_address(void *shared) {
     return __cvta_shared_to_generic(__shfl_sync(~0u, (u32)__cvta_generic_to_shared(shared), 0));
 }
 
+#if defined(__CUDA_ARCH__) && __CUDA_ARCH__ < 800
+#include "turing.cuh"
+#else
 // 16 bytes from global to shared memory without registers; past L1, so never stale.
 RF_FN void copy_async_16(void *shared, const void *global) {
     u32 to = (u32)__cvta_generic_to_shared(shared);
     asm volatile("cp.async.cg.shared.global [%0],[%1],16;" ::"r"(to), "l"(global) : "memory");
 }
 RF_FN void copy_async_wait() { asm volatile("cp.async.wait_all;" ::: "memory"); }
+#endif
 RF_FN void prefetch_l2(const void *p) { asm volatile("prefetch.global.L2 [%0];" ::"l"(p)); }
 
 // 16 bytes past L1, which may hold what another lane has replaced.

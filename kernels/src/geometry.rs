@@ -4,6 +4,8 @@ use ringfleet_abi::limits::{
     GROUP_WORKERS_MAX, MAX_SENDS_LIMIT, MESSAGE_SLOTS_MAX, RING_SLOTS_MAX, RING_SLOTS_MIN, WORKERS_MAX,
 };
 
+use crate::wide::DISPLACED_MESSAGES;
+
 /// How a device is cut into workers, and how large their queues are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Geometry {
@@ -67,7 +69,7 @@ impl Geometry {
         Self::for_multiprocessors(multiprocessors).with_devices(devices).with_peers_at_most(GROUP_WORKERS_MAX as u32)
     }
 
-    /// Reduces the workers of a group until their rings take at most a quarter of a block's shared memory on this compute capability.
+    /// Reduces the workers of a group until their rings leave enough of a block's shared memory on this compute capability.
     /// That leaves every multiprocessor of eight A100, H100, H200 or B200 in use.
     #[must_use]
     pub const fn for_capability(self, capability: (u32, u32)) -> Self {
@@ -79,7 +81,7 @@ impl Geometry {
     pub const fn portable(capability: (u32, u32)) -> Self {
         let workers = peers_max(capability).div_ceil(DEVICES_MAX);
         let largest = Self::for_multiprocessors(workers + 1).with_devices(DEVICES_MAX);
-        largest.fit_shared_memory(shared_bytes_of(capability)).expect("rings take only a quarter of it")
+        largest.fit_shared_memory(shared_bytes_of(capability)).expect("`peers_max` leaves room for a batch")
     }
 
     /// Whether a portable kernel with these bounds can run on the memory of a device of that geometry.
@@ -115,21 +117,26 @@ impl Geometry {
             + self.spill_rings() / 32 * 8
     }
 
-    /// Reduces the batch until a block fits into `limit` bytes of shared memory. Returns `None` if the smallest batch does not fit.
+    /// The same for the types that need the most. Wide types and combiners take their memory from the batch, but a small batch has too
+    /// little to give: it keeps a place for each shard.
+    const fn shared_bytes_of_any_types(&self) -> u32 {
+        let least = SHARDS_PER_WORKER_MAX + DISPLACED_MESSAGES + self.batch / 6;
+        Self { batch: if self.batch < least { least } else { self.batch }, ..*self }.shared_bytes()
+    }
+
+    /// Reduces the batch until a block fits into `limit` bytes of shared memory with any types, or at least with lane types.
+    /// Returns `None` if the smallest batch does not fit.
     #[must_use]
     pub const fn fit_shared_memory(mut self, limit: u32) -> Option<Self> {
         const STEP: u32 = 128;
-        while self.shared_bytes() > limit {
-            // Between batches, a worker lists its shards in an array of the batch.
-            if self.batch < SHARDS_PER_WORKER_MAX + STEP {
-                return None;
-            }
+        // Between batches, a worker lists its shards in an array of the batch.
+        while self.shared_bytes_of_any_types() > limit && self.batch >= SHARDS_PER_WORKER_MAX + STEP {
             self.batch -= STEP;
             if self.buckets >= 4 * self.batch {
                 self.buckets /= 2;
             }
         }
-        Some(self)
+        if self.shared_bytes() <= limit { Some(self) } else { None }
     }
 
     /// Workers of all devices together.
@@ -247,13 +254,18 @@ const fn shared_bytes_of(capability: (u32, u32)) -> u32 {
     match capability {
         (9 | 10, _) => 227 << 10,
         (8, 0) => 163 << 10,
+        (7, _) => 64 << 10,
         _ => 99 << 10,
     }
 }
 
-/// The most workers of a group of such GPUs.
+/// The most workers of a group of such GPUs. Their rings take at most a quarter of the shared memory.
 const fn peers_max(capability: (u32, u32)) -> u32 {
-    shared_bytes_of(capability) / 4 / RING_SHARED_BYTES
+    match capability {
+        // With more, the smallest batch would leave no room for wide types.
+        (7, _) => 224,
+        _ => shared_bytes_of(capability) / 4 / RING_SHARED_BYTES,
+    }
 }
 
 /// Devices of one node that send to each other. A node with more refuses to start them.
@@ -321,9 +333,38 @@ mod tests {
         assert!(Geometry { spill_slots: 1, ..good }.check().is_err());
     }
 
+    /// Wide types and combiners together need the most.
+    #[test]
+    fn every_group_of_every_gpu_has_the_shared_memory_for_any_types() {
+        let combiner = ringfleet_abi::Combiner::NONE.with(ringfleet_abi::combine::Merge::Sum, 0, 8, false);
+        let lane = crate::shipped().remove(0);
+        let wide = crate::DeviceType { text: "constexpr u32 WIDTH = WIDTH_WARP;".into(), ..lane.clone() };
+        assert!(wide.is_wide());
+        let types = [lane.with_combiners(&[(1, combiner)]), wide];
+        for (major, minor) in [(7, 5), (8, 0), (8, 6), (9, 0)] {
+            let limit = shared_bytes_of((major, minor));
+            let sizes = [14, 40, 72, 188].into_iter().flat_map(|count| (1..=DEVICES_MAX).map(move |n| (count, n)));
+            let groups = sizes.map(|(count, n)| Geometry::for_group(count, n).for_capability((major, minor)));
+            for group in groups.chain([Geometry::portable((major, minor))]) {
+                let geometry = group.fit_shared_memory(limit).expect("it fits");
+                let unit = crate::Unit::new(&geometry, crate::Arch { major, minor }, Default::default(), &types);
+                let options = unit.expect("possible").options;
+                let bytes = options.iter().find_map(|option| option.strip_prefix("-DRF_SHARED_BYTES=")?.parse().ok());
+                assert!(bytes.is_some_and(|bytes: u32| bytes <= limit), "{bytes:?} for {geometry:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn five_t4_use_every_multiprocessor() {
+        let of = |devices| Geometry::for_group(40, devices).for_capability((7, 5)).fit_shared_memory(64 << 10);
+        let sizes = [1, 3, 4, 5, 6, 8].map(|devices| of(devices).map(|geometry| (geometry.workers, geometry.batch)));
+        assert_eq!(sizes, [(39, 384), (39, 384), (39, 256), (39, 256), (37, 256), (28, 256)].map(Some));
+    }
+
     #[test]
     fn the_portable_bounds_cover_every_gpu_and_group_of_their_capability() {
-        for capability in [(8, 0), (8, 6), (9, 0), (10, 0), (12, 0)] {
+        for capability in [(7, 5), (8, 0), (8, 6), (9, 0), (10, 0), (12, 0)] {
             let bounds = Geometry::portable(capability);
             assert!(bounds.check().is_ok() && bounds.shared_bytes() <= shared_bytes_of(capability), "{bounds:?}");
             for (multiprocessors, devices) in (1..600).flat_map(|count| (1..=DEVICES_MAX).map(move |n| (count, n))) {

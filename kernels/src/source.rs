@@ -159,6 +159,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "timers.cuh",
     "timing.cuh",
     "transfer.cuh",
+    "turing.cuh",
     "wide_api.cuh",
     "wide_bulk.cuh",
     "wide_layout.cuh",
