@@ -130,6 +130,17 @@ fn full_archs_check_reports_each_type_on_each_architecture() {
 }
 
 #[test]
+#[ignore = "full tier: archs"]
+fn full_archs_every_type_of_the_stock_binary_compiles_for_a_t4() {
+    let output =
+        Command::new(BINARY).args(["check", "--arch=sm_75", "-o", "json"]).output().expect("the binary starts");
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let rows = report["types"].as_array().expect("a list");
+    assert!(rows.len() > 50 && rows.iter().all(|row| row["registers"].as_u64() > Some(8)), "{report}");
+}
+
+#[test]
 fn processes_that_cannot_start_say_why() {
     check("processes.txt");
 }

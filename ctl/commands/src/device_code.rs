@@ -17,6 +17,9 @@ use crate::error::{CtlError, CtlResult};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(into = "String")]
 pub(crate) enum Target {
+    /// T4, RTX 20
+    #[value(name = "sm_75")]
+    Sm75,
     /// A100
     #[value(name = "sm_80")]
     Sm80,
@@ -41,6 +44,7 @@ impl Target {
     /// The compute capability, and the multiprocessors and KiB of shared memory of its largest common GPU.
     fn gpu(self) -> (Arch, u32, u32) {
         let (major, minor, multiprocessors, shared_kib) = match self {
+            Self::Sm75 => (7, 5, 40, 64),
             Self::Sm80 => (8, 0, 108, 163),
             Self::Sm86 => (8, 6, 84, 99),
             Self::Sm89 => (8, 9, 142, 99),
@@ -59,12 +63,12 @@ impl Target {
     pub(crate) fn geometry(self) -> Geometry {
         let (_, multiprocessors, shared_kib) = self.gpu();
         let geometry = Geometry::for_multiprocessors(multiprocessors).fit_shared_memory(shared_kib << 10);
-        geometry.expect("a single GPU's kernel fits 99 KiB")
+        geometry.expect("a single GPU's kernel fits 64 KiB")
     }
 
-    /// Whether `f64` arithmetic runs at 1/64 of the rate of `f32`, and not at half of it.
+    /// Whether `f64` arithmetic runs at 1/32 of the rate of `f32` or less, and not at half of it.
     pub(crate) fn has_slow_f64(self) -> bool {
-        matches!(self, Self::Sm86 | Self::Sm89 | Self::Sm120)
+        matches!(self, Self::Sm75 | Self::Sm86 | Self::Sm89 | Self::Sm120)
     }
 
     /// One type's handlers, alone.

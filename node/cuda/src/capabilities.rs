@@ -112,6 +112,7 @@ mod tests {
             (found.formats.join(" "), found.launch_control)
         };
         let (ada, blackwell) = ("F16 BF16 F8E4M3 F8E5M2", "F16 BF16 F8E4M3 F8E5M2 F6E3M2 F6E2M3 F4E2M1");
+        assert_eq!(of((7, 5)), ("F16".to_owned(), false));
         assert_eq!(of((8, 6)), ("F16 BF16".to_owned(), false));
         assert_eq!([of((8, 9)), of((9, 0))], [(ada.to_owned(), false), (ada.to_owned(), false)]);
         assert_eq!([of((10, 0)), of((12, 0))], [(blackwell.to_owned(), true), (blackwell.to_owned(), true)]);

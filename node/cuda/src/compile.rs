@@ -12,9 +12,9 @@ use ringfleet_abi::hash::fnv1a64;
 use ringfleet_kernels::Unit;
 use ringfleet_kernels::source::MAIN_NAME;
 
-use super::doctor::DRIVER_MIN;
 use super::error::CudaError;
 use super::sys;
+use super::toolkit::check_compiles as check_version;
 
 mod child;
 mod resources;
@@ -67,23 +67,7 @@ fn c_strings<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<CString>, C
 /// # Errors
 /// [`CudaError::Missing`] without NVRTC.
 pub fn nvrtc_version() -> Result<(u32, u32), CudaError> {
-    if sys::NVRTC.is_none() {
-        return Err(CudaError::Missing {
-            library: "libnvrtc.so",
-            hint: "it comes with the CUDA toolkit, version 13.0",
-        });
-    }
-    let (mut major, mut minor) = (0, 0);
-    // SAFETY: pointers to locals.
-    check("nvrtcVersion", unsafe { sys::nvrtcVersion(&raw mut major, &raw mut minor) })?;
-    Ok((major as u32, minor as u32))
-}
-
-/// The path of the NVRTC library that this process has loaded.
-pub(crate) fn nvrtc_file() -> Option<String> {
-    let maps = std::fs::read_to_string("/proc/self/maps").ok()?;
-    let line = maps.lines().find(|line| line.contains("/libnvrtc.so"))?;
-    Some(line[line.find('/')?..].to_owned())
+    Ok(super::toolkit::nvrtc()?.version)
 }
 
 /// Compiles the unit.
@@ -116,17 +100,6 @@ pub fn measure(unit: &Unit) -> Result<Resources, CudaError> {
 
 /// What takes the result out of a program that has been compiled.
 type Take<T> = unsafe fn(sys::nvrtcProgram) -> Result<T, CudaError>;
-
-fn check_version() -> Result<(), CudaError> {
-    let (major, minor) = nvrtc_version()?;
-    if major < DRIVER_MIN.0 {
-        let file = nvrtc_file().unwrap_or_else(|| "NVRTC".into());
-        return Err(CudaError::unsupported(format!(
-            "{file} is version {major}.{minor}; put libnvrtc.so.13 on the library path"
-        )));
-    }
-    Ok(())
-}
 
 fn compile_to<T>(unit: &Unit, take: Take<T>) -> Result<T, CudaError> {
     check_version()?;

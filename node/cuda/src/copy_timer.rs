@@ -38,7 +38,7 @@ impl Event {
     fn ns_until(&self, later: &Self) -> Option<u64> {
         let mut ms = 0.0;
         // SAFETY: a pointer to a local, and two live events.
-        let result = unsafe { sys::cuEventElapsedTime_v2(&raw mut ms, self.0, later.0) };
+        let result = unsafe { sys::cuEventElapsedTime(&raw mut ms, self.0, later.0) };
         (result == sys::SUCCESS).then_some((f64::from(ms) * 1e6) as u64)
     }
 }

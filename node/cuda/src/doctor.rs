@@ -1,13 +1,17 @@
 //! `doctor`: judges what [`super::look`] has seen. Pure, so that every verdict is tested without a GPU.
 
+use std::path::Path;
+
 use serde::Serialize;
 
 use super::look::{GpuSeen, Seen};
+use super::toolkit::{Series, Version, why_unfit};
 
 /// The least compute capability that the device code is written for.
-pub const CAPABILITY_MIN: (u32, u32) = (8, 0);
-/// The least CUDA version of a driver, for which cubins of NVRTC 13.0 are made.
-pub const DRIVER_MIN: (u32, u32) = (13, 0);
+pub const CAPABILITY_MIN: (u32, u32) = (7, 5);
+/// The least CUDA version of a driver. Release 525 has it.
+pub const DRIVER_MIN: (u32, u32) = (12, 0);
+const INSTALL_DRIVER: &str = "install the NVIDIA driver, release 525 or later";
 /// Descriptors that an agent with a few devices and some hundred links needs.
 pub const FILES_MIN: u64 = 1024;
 /// Memory shared with one GPU, which the driver locks.
@@ -72,6 +76,19 @@ fn version((major, minor): (u32, u32)) -> String {
     format!("{major}.{minor}")
 }
 
+/// Why a driver for this CUDA version cannot be used, and the remedy.
+pub(crate) fn why_driver_is_old(driver: Version) -> Option<String> {
+    let (found, least) = (version(driver), version(DRIVER_MIN));
+    (driver < DRIVER_MIN).then(|| format!("the driver supports CUDA {found}, and {least} is needed: {INSTALL_DRIVER}"))
+}
+
+/// Why a GPU of this compute capability cannot be used, and the remedy.
+pub(crate) fn why_gpu_is_old(capability: (u32, u32)) -> Option<String> {
+    let (found, least) = (version(capability), version(CAPABILITY_MIN));
+    (capability < CAPABILITY_MIN)
+        .then(|| format!("its compute capability is {found}, and {least} or later is needed: use a T4 or a newer GPU"))
+}
+
 /// Judges.
 #[must_use]
 pub fn judge(seen: &Seen, asked: &Asked) -> Report {
@@ -84,21 +101,19 @@ pub fn judge(seen: &Seen, asked: &Asked) -> Report {
     // What is not there is missing if a GPU was asked for or is there to be used, else just absent.
     let lacking = |wanted: bool| if wanted { State::Missing } else { State::Absent };
 
-    let driver_hint = "install the NVIDIA driver, release 580 or later; without it actors run on the CPU";
+    let unusable = if wants_gpu { State::Missing } else { State::Warning };
+
+    let driver = seen.driver.as_ref().ok().copied();
     match &seen.driver {
         Ok(found) => {
             let release = seen.release.as_ref().map_or(String::new(), |release| format!(", release {release}"));
-            let state = if *found >= DRIVER_MIN {
-                State::Ok
-            } else if wants_gpu {
-                State::Missing
-            } else {
-                State::Warning
-            };
-            let text = format!("CUDA {}{release}", version(*found));
-            add("driver", state, text, &format!("CUDA {} or later is needed: {driver_hint}", version(DRIVER_MIN)));
+            let (text, why) = (format!("CUDA {}{release}", version(*found)), why_driver_is_old(*found));
+            add("driver", if why.is_some() { unusable } else { State::Ok }, text, &why.unwrap_or_default());
         }
-        Err(why) => add("driver", lacking(wants_gpu), why.clone(), driver_hint),
+        Err(why) => {
+            let hint = format!("{INSTALL_DRIVER}; without it actors run on the CPU");
+            add("driver", lacking(wants_gpu), why.clone(), &hint);
+        }
     }
     if seen.gpus.is_empty() {
         add(
@@ -127,7 +142,7 @@ pub fn judge(seen: &Seen, asked: &Asked) -> Report {
             gpu.memory_bytes >> 30,
             gpu.uuid
         );
-        add(&format!("gpu {}", gpu.ordinal), state, text, why_unusable(gpu).unwrap_or(""));
+        add(&format!("gpu {}", gpu.ordinal), state, text, &why_unusable(gpu).unwrap_or_default());
         add(&format!("gpu {} capabilities", gpu.ordinal), State::Ok, gpu.capabilities.to_string(), "");
     }
     for ordinal in asked.gpus.iter().filter(|ordinal| seen.gpus.iter().all(|gpu| gpu.ordinal != **ordinal)) {
@@ -138,19 +153,21 @@ pub fn judge(seen: &Seen, asked: &Asked) -> Report {
     }
     let has_gpu = !seen.gpus.is_empty();
     match &seen.nvrtc {
-        Ok(found) if found.0 == DRIVER_MIN.0 => add("nvrtc", State::Ok, version(*found), ""),
         Ok(found) => {
-            let state = if wants_gpu { State::Missing } else { State::Warning };
-            add("nvrtc", state, version(*found), "version 13 is needed, from the CUDA toolkit 13.0");
+            let chosen = driver.map_or(String::new(), |driver| format!(" for a driver of CUDA {}", version(driver)));
+            let (text, why) = (format!("{}{chosen}", version(*found)), why_unfit(*found, driver));
+            add("nvrtc", if why.is_some() { unusable } else { State::Ok }, text, &why.unwrap_or_default());
         }
         Err(why) => {
             let state = if !wants_gpu && has_gpu { State::Warning } else { lacking(wants_gpu) };
-            let hint = "install the CUDA toolkit 13.0, or its part NVRTC, where the loader finds it (LD_LIBRARY_PATH)";
-            add("nvrtc", state, why.clone(), hint);
+            // The error ends with its remedy.
+            let (why, hint) = why.split_once("; ").unwrap_or((why, Series::for_driver(driver).install));
+            add("nvrtc", state, why.to_owned(), hint);
         }
     }
     peers(seen, asked, &mut add);
-    let nvshmem_hint = "only `--fabric nvshmem` needs it: NVSHMEM 3.4 or a later 3.x (for Python: nvidia-nvshmem-cu13)";
+    let wheel = format!("nvidia-nvshmem-cu{}", Series::for_driver(driver).major());
+    let nvshmem_hint = &format!("only `--fabric nvshmem` needs it: NVSHMEM 3.4 or a later 3.x (for Python: {wheel})");
     match &seen.nvshmem {
         Ok((major, minor, patch)) => add("nvshmem", State::Ok, format!("{major}.{minor}.{patch}"), ""),
         Err(why) => add("nvshmem", lacking(asked.nvshmem), why.clone(), nvshmem_hint),
@@ -177,20 +194,32 @@ pub fn judge(seen: &Seen, asked: &Asked) -> Report {
     let state = if few { State::Warning } else { State::Ok };
     add("files", state, files, &format!("links and devices may run out of descriptors: ulimit -n {FILES_MIN} or more"));
 
-    let runs = seen.driver.as_ref().is_ok_and(|found| *found >= DRIVER_MIN)
-        && seen.nvrtc.as_ref().is_ok_and(|found| found.0 == DRIVER_MIN.0);
+    let runs = driver.is_some_and(|found| found >= DRIVER_MIN)
+        && seen.nvrtc.as_ref().is_ok_and(|found| why_unfit(*found, driver).is_none());
     let usable = seen.gpus.iter().filter(|gpu| runs && why_unusable(gpu).is_none()).map(|gpu| gpu.ordinal).collect();
     Report { findings, gpus: seen.gpus.clone(), usable }
 }
 
-fn why_unusable(gpu: &GpuSeen) -> Option<&'static str> {
-    if gpu.capability < CAPABILITY_MIN {
-        Some("the device code needs compute capability 8.0 or later")
-    } else if !gpu.shareable {
-        Some("its memory cannot be shared between processes")
-    } else {
-        None
-    }
+/// Adds the file of NVRTC to its finding, and behind that a finding about its nvJitLink.
+pub(crate) fn judge_files(report: &mut Report, seen: &Seen, nvrtc_file: &Path, linker: Option<(Version, &Path)>) {
+    let Some(at) = report.findings.iter().position(|finding| finding.what == "nvrtc") else { return };
+    report.findings[at].seen += &format!(", {}", nvrtc_file.display());
+    // The remedy for an unfit NVRTC brings nvJitLink too.
+    let (Ok(nvrtc), State::Ok) = (&seen.nvrtc, report.findings[at].state) else { return };
+    let (state, text, hint) = match linker {
+        Some((found, file)) => (State::Ok, format!("{}, {}", version(found), file.display()), String::new()),
+        None => (
+            if seen.gpus.is_empty() { State::Absent } else { State::Warning },
+            format!("none of version {} or a later {}.x", version(*nvrtc), nvrtc.0),
+            format!("without it, a new type waits for a whole kernel; {}", Series::for_driver(Some(*nvrtc)).install),
+        ),
+    };
+    report.findings.insert(at + 1, Finding { what: "nvjitlink".to_owned(), state, seen: text, hint });
+}
+
+fn why_unusable(gpu: &GpuSeen) -> Option<String> {
+    let unshareable = || (!gpu.shareable).then(|| "its memory cannot be shared between processes".to_owned());
+    why_gpu_is_old(gpu.capability).or_else(unshareable)
 }
 
 /// Every pair of GPUs that work together must reach each other.
@@ -325,6 +354,46 @@ mod tests {
     }
 
     #[test]
+    fn the_driver_decides_which_nvrtc_is_usable_and_which_to_install() {
+        for (driver, nvrtc, remedy) in [
+            ((12, 0), (12, 9), None),
+            ((13, 0), (12, 9), None),
+            ((14, 0), (13, 2), None),
+            (
+                (12, 8),
+                (13, 0),
+                Some("a driver for CUDA 12 cannot load its code; run `pip install 'ringfleet[cuda12]'`"),
+            ),
+            ((12, 8), (12, 8), Some("12.9 or a later 12.x is needed; run `pip install 'ringfleet[cuda12]'`")),
+            ((13, 0), (12, 8), Some("13.0 or a later 13.x is needed; run `pip install 'ringfleet[cuda13]'`")),
+            ((14, 0), (14, 0), Some("13.0 or a later 13.x is needed")),
+        ] {
+            let seen = Seen { driver: Ok(driver), nvrtc: Ok(nvrtc), ..good(vec![gpu(0, &[])]) };
+            let report = judge(&seen, &Asked::default());
+            let hint = &report.findings.iter().find(|finding| finding.what == "nvrtc").expect("a finding").hint;
+            assert_eq!(report.usable.is_empty(), remedy.is_some(), "{driver:?} {nvrtc:?}");
+            assert!(remedy.map_or(hint.is_empty(), |remedy| hint.contains(remedy)), "{driver:?} {nvrtc:?}: {hint}");
+        }
+    }
+
+    #[test]
+    fn a_missing_linker_is_a_warning_that_leaves_the_gpu_usable() {
+        let seen = Seen { driver: Ok((12, 2)), nvrtc: Ok((12, 9)), ..good(vec![gpu(0, &[])]) };
+        let findings = |linker| {
+            let mut report = judge(&seen, &asked(&[0]));
+            judge_files(&mut report, &seen, Path::new("/a/libnvrtc.so.12"), linker);
+            assert!(report.is_well() && report.usable == [0]);
+            let at = report.findings.iter().position(|finding| finding.what == "nvrtc").expect("a finding");
+            report.findings[at..at + 2].to_vec()
+        };
+        let whole = findings(Some(((12, 9), Path::new("/b/libnvJitLink.so.12"))));
+        assert_eq!(whole[0].seen, "12.9 for a driver of CUDA 12.2, /a/libnvrtc.so.12");
+        assert_eq!((whole[1].state, &*whole[1].seen), (State::Ok, "12.9, /b/libnvJitLink.so.12"));
+        let lacking = &findings(None)[1];
+        assert!(lacking.state == State::Warning && lacking.hint.contains("ringfleet[cuda12]"), "{lacking:?}");
+    }
+
+    #[test]
     fn each_thing_that_can_be_wrong_is_found() {
         let whole = || good(vec![gpu(0, &[1]), gpu(1, &[0])]);
         let check = |change: fn(&mut Seen), what: &str, want: State, usable: &[u32]| {
@@ -333,10 +402,11 @@ mod tests {
             let report = judge(&seen, &asked(&[0, 1]));
             assert_eq!((state(&report, what), report.usable.as_slice()), (want, usable), "{what}");
         };
-        check(|seen| seen.driver = Ok((12, 8)), "driver", State::Missing, &[]);
-        check(|seen| seen.nvrtc = Ok((12, 9)), "nvrtc", State::Missing, &[]);
+        check(|seen| seen.driver = Ok((11, 8)), "driver", State::Missing, &[]);
+        check(|seen| seen.nvrtc = Ok((12, 8)), "nvrtc", State::Missing, &[]);
         check(|seen| seen.nvrtc = Err("not found".into()), "nvrtc", State::Missing, &[]);
-        check(|seen| seen.gpus[0].capability = (7, 5), "gpu 0", State::Missing, &[1]);
+        check(|seen| seen.gpus[0].capability = (7, 0), "gpu 0", State::Missing, &[1]);
+        check(|seen| seen.gpus[0].capability = (7, 5), "gpu 0", State::Ok, &[0, 1]);
         check(|seen| seen.gpus[1].shareable = false, "gpu 1", State::Missing, &[0]);
         check(|seen| drop(seen.gpus.pop()), "gpu 1", State::Missing, &[0]);
         check(|seen| seen.gpus[0].peers.clear(), "peers", State::Warning, &[0, 1]);

@@ -13,11 +13,11 @@ use bytemuck::Pod;
 
 use super::capabilities::Capabilities;
 use super::copy_timer::{CopyTimer, TimedCopy};
-use super::doctor::{CAPABILITY_MIN, DRIVER_MIN};
+use super::doctor::{why_driver_is_old, why_gpu_is_old};
 use super::error::CudaError;
 use super::fitness::Fitness;
 use super::nvml::Nvml;
-use super::sys;
+use super::{sys, toolkit};
 use ringfleet_device::host_memory::HostPart;
 use ringfleet_device::profile::{Direction, Profile};
 use ringfleet_device::shm::shared::SharedMap;
@@ -89,6 +89,7 @@ impl Gpu {
             let mut version = 0;
             check("cuDriverGetVersion", sys::cuDriverGetVersion(&raw mut version))?;
             check_versions(version as u32, capability)?;
+            toolkit::check_loads()?;
             let fitness = Fitness::of(device)?;
             let mut context = ptr::null_mut();
             check("cuDevicePrimaryCtxRetain", sys::cuDevicePrimaryCtxRetain(&raw mut context, device))?;
@@ -168,16 +169,8 @@ impl Gpu {
 }
 
 fn check_versions(driver: u32, capability: (u32, u32)) -> Result<(), CudaError> {
-    let (major, minor) = (driver / 1000, driver % 1000 / 10);
-    if (major, minor) < DRIVER_MIN {
-        let text = format!("the driver supports CUDA {major}.{minor}; install release 580 or later for CUDA 13");
-        return Err(CudaError::unsupported(text));
-    }
-    if capability < CAPABILITY_MIN {
-        let (major, minor) = capability;
-        return Err(CudaError::unsupported(format!("compute capability is {major}.{minor}; 8.0 or later is needed")));
-    }
-    Ok(())
+    let why = why_driver_is_old(toolkit::version_of(driver)).or_else(|| why_gpu_is_old(capability));
+    why.map_or(Ok(()), |why| Err(CudaError::unsupported(why)))
 }
 
 pub(crate) fn attribute(device: sys::CUdevice, which: sys::CUdevice_attribute) -> Result<u32, CudaError> {
@@ -780,14 +773,9 @@ impl Module {
         // SAFETY: pointers to locals; the function belongs to the module that the result borrows.
         unsafe {
             check("cuModuleGetFunction", sys::cuModuleGetFunction(&raw mut function, self.module, name.as_ptr()))?;
-            check(
-                "cuFuncSetAttribute",
-                sys::cuFuncSetAttribute(
-                    function,
-                    sys::CUfunction_attribute::CU_FUNC_ATTRIBUTE_MAX_DYNAMIC_SHARED_SIZE_BYTES,
-                    shared as i32,
-                ),
-            )?;
+            let which = sys::CUfunction_attribute::CU_FUNC_ATTRIBUTE_MAX_DYNAMIC_SHARED_SIZE_BYTES;
+            check("cuFuncSetAttribute", sys::cuFuncSetAttribute(function, which, shared as i32))
+                .map_err(|error| self.gpu.fitness.too_little_for(shared).unwrap_or(error))?;
         }
         Ok(Kernel { function, _module: PhantomData })
     }
@@ -894,9 +882,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_driver_older_than_cuda_13_is_refused() {
-        let error = check_versions(12_080, (9, 0)).expect_err("too old").to_string();
-        assert!(error.contains("supports CUDA 12.8; install release 580"), "{error}");
-        assert_eq!(check_versions(13_000, (8, 0)), Ok(()));
+    fn a_driver_older_than_cuda_12_and_a_gpu_older_than_the_t4_are_refused() {
+        let error = check_versions(11_080, (9, 0)).expect_err("too old").to_string();
+        assert!(error.contains("supports CUDA 11.8") && error.contains("release 525 or later"), "{error}");
+        let error = check_versions(13_000, (7, 0)).expect_err("too old").to_string();
+        assert!(error.contains("compute capability is 7.0, and 7.5 or later is needed"), "{error}");
+        assert_eq!(check_versions(12_000, (7, 5)), Ok(()));
     }
 }

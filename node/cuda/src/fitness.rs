@@ -29,7 +29,8 @@ impl Fitness {
         Ok(Self {
             shared_bytes,
             watchdog: attribute(device, CUdevice_attribute::CU_DEVICE_ATTRIBUTE_KERNEL_EXEC_TIMEOUT)? != 0,
-            mps: attribute(device, CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MPS_ENABLED)? != 0,
+            // A driver before CUDA 12.3 refuses the question.
+            mps: attribute(device, CUdevice_attribute::CU_DEVICE_ATTRIBUTE_MPS_ENABLED).is_ok_and(|on| on != 0),
         })
     }
 
@@ -41,9 +42,18 @@ impl Fitness {
     /// The geometry with a batch that fits this GPU.
     pub(crate) fn fit(self, geometry: Geometry) -> Result<Geometry, CudaError> {
         geometry.fit_shared_memory(self.shared_bytes).ok_or_else(|| {
-            let kib = self.shared_bytes >> 10;
-            CudaError::unsupported(format!("{kib} KiB of shared memory per block is too little for the kernel"))
+            let (kib, workers) = (self.shared_bytes >> 10, geometry.peers());
+            let text =
+                format!("{kib} KiB of shared memory per block is too little for a kernel with {workers} workers");
+            CudaError::unsupported(text)
         })
+    }
+
+    /// The error for a kernel whose blocks need more shared memory than there is.
+    pub(crate) fn too_little_for(self, bytes: u32) -> Option<CudaError> {
+        let there = self.shared_bytes;
+        let text = || format!("the kernel needs {bytes} bytes of shared memory per block, and this GPU has {there}");
+        (bytes > there).then(|| CudaError::unsupported(text()))
     }
 
     /// Why the GPU is used only when it is named explicitly.

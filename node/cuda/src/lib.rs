@@ -26,6 +26,7 @@
 //! | `spans` | probes, and the records of traced and watched invocations |
 //! | `profile`, `copy_timer`, `nvtx` | where workers, host and copies spend their time; ranges for Nsight Systems |
 //! | `sys`, `fitness` | entry points of driver and NVRTC; whether a GPU suits the kernel |
+//! | [`toolkit`] | which NVRTC and nvJitLink suit the driver, and where they are |
 //! | [`types`] | the device code of actor types |
 //! | [`look`], [`doctor`] | what a machine has, without making a context; what is missing |
 //! | [`nvshmem`] | the other way to the same: a heap that NVSHMEM makes |
@@ -57,6 +58,7 @@ pub mod profile;
 pub mod safe_mode;
 pub mod sharing;
 pub mod start;
+pub mod toolkit;
 pub mod trial;
 pub mod types;
 

@@ -8,14 +8,14 @@ use libloading::Library;
 use serde::{Deserialize, Serialize};
 
 use super::capabilities::Capabilities;
-use super::compile::{nvrtc_file, nvrtc_version};
-use super::doctor::{Asked, Report, judge};
+use super::compile::nvrtc_version;
+use super::doctor::{Asked, Report, judge, judge_files};
 use super::driver::{attribute, check, device_count, initialise, uuid_of};
 use super::error::CudaError;
 use super::fitness::Fitness;
 use super::nvml::Nvml;
 use super::nvshmem::Nvshmem;
-use super::sys;
+use super::{sys, toolkit};
 
 /// A GPU, without a context in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,7 +91,7 @@ pub fn look() -> Seen {
     }
 }
 
-/// The report of `ringfleet doctor`: [`judge`] of [`look`], plus each GPU's shared memory, watchdog and MPS, and the path of NVRTC.
+/// The report of `ringfleet doctor`: [`judge`] of [`look`], plus each GPU's shared memory, watchdog and MPS, and the files of NVRTC and nvJitLink.
 ///
 /// # Errors
 /// The driver's, if it lists a GPU and then cannot describe it.
@@ -101,10 +101,9 @@ pub fn diagnose(asked: &Asked) -> Result<Report, CudaError> {
     for gpu in &seen.gpus {
         fitness_of(gpu.ordinal)?.judge(gpu.ordinal, gpu.multiprocessors, asked, &mut report);
     }
-    if let Some(file) = nvrtc_file()
-        && let Some(finding) = report.findings.iter_mut().find(|finding| finding.what == "nvrtc")
-    {
-        finding.seen += &format!(", {file}");
+    if let Some(nvrtc) = &*toolkit::NVRTC {
+        let linker = toolkit::LINKER.as_ref().map(|linker| (linker.version, &*linker.file));
+        judge_files(&mut report, &seen, &nvrtc.file, linker);
     }
     Ok(report)
 }
@@ -137,7 +136,7 @@ fn driver_version() -> Result<(u32, u32), CudaError> {
     let mut version = 0;
     // SAFETY: a pointer to a local.
     check("cuDriverGetVersion", unsafe { sys::cuDriverGetVersion(&raw mut version) })?;
-    Ok((version as u32 / 1000, version as u32 % 1000 / 10))
+    Ok(toolkit::version_of(version as u32))
 }
 
 fn see_gpus(nvml: Option<&Nvml>) -> Result<Vec<GpuSeen>, CudaError> {

@@ -2,10 +2,11 @@
 //!
 //! Results are received as integers. cudarc's functions return closed enums, for which an error code of a newer driver would be undefined
 //! behaviour. cudarc also prefers an unversioned `libnvrtc.so`, which may belong to an older toolkit.
+//!
+//! Each function is resolved at its first call. A driver for CUDA 12.0 has all of them, so add none that came later.
 #![allow(unsafe_code, non_snake_case, clippy::too_many_arguments)]
 
 use std::ffi::{c_char, c_int, c_uchar, c_uint, c_ulonglong, c_void};
-use std::path::Path;
 use std::sync::LazyLock;
 
 pub(crate) use cudarc::driver::sys::{
@@ -28,25 +29,8 @@ pub(crate) const PEER_ACCESS_ALREADY_ENABLED: u32 = 704;
 pub(crate) const NOT_SUPPORTED: u32 = 801;
 
 pub(crate) static DRIVER: LazyLock<Option<Library>> = LazyLock::new(|| open_any(&["libcuda.so", "libcuda.so.1"]).ok());
-/// Other versions are loaded only to report that they are too old.
-pub(crate) static NVRTC: LazyLock<Option<Library>> = LazyLock::new(|| {
-    let others = || open_any(&["libnvrtc.so", "libnvrtc.so.12"]).ok();
-    open_any(&["libnvrtc.so.13"]).ok().or_else(nvrtc_of_pip).or_else(others)
-});
-
-/// The NVRTC that pip has installed in the same environment as this program.
-fn nvrtc_of_pip() -> Option<Library> {
-    let entries = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let program = std::env::current_exe().ok()?;
-    let pythons = entries(&program.parent()?.parent()?.join("lib"));
-    let folders = pythons.flat_map(|python| ["site-packages", "dist-packages"].map(|it| python.join(it)));
-    folders.map(|folder| folder.join("nvidia/cu13/lib")).find_map(|folder| {
-        // NVRTC opens this by its name alone, which finds a library that is loaded.
-        let builtins = entries(&folder).find(|file| file.to_string_lossy().contains("/libnvrtc-builtins.so.13"))?;
-        std::mem::forget(open_any(&[builtins.to_str()?]).ok()?);
-        open_any(&[folder.join("libnvrtc.so.13").to_str()?]).ok()
-    })
-}
+pub(crate) static NVRTC: LazyLock<Option<&Library>> =
+    LazyLock::new(|| super::toolkit::NVRTC.as_ref().map(|found| found.library));
 
 macro_rules! entry_points {
     ($library:ident: $($name:ident($($argument:ident: $type:ty),*);)*) => {$(
@@ -84,7 +68,7 @@ entry_points! {
     cuDriverGetVersion(driver_version: *mut c_int);
     cuEventCreate(ph_event: *mut CUevent, flags: c_uint);
     cuEventDestroy_v2(h_event: CUevent);
-    cuEventElapsedTime_v2(p_milliseconds: *mut f32, h_start: CUevent, h_end: CUevent);
+    cuEventElapsedTime(p_milliseconds: *mut f32, h_start: CUevent, h_end: CUevent);
     cuEventRecord(h_event: CUevent, h_stream: CUstream);
     cuFuncGetAttribute(pi: *mut c_int, attrib: CUfunction_attribute, hfunc: CUfunction);
     cuFuncSetAttribute(hfunc: CUfunction, attrib: CUfunction_attribute, value: c_int);
@@ -164,5 +148,4 @@ entry_points! {
     nvrtcGetPTXSize(prog: nvrtcProgram, ptx_size_ret: *mut usize);
     nvrtcGetProgramLog(prog: nvrtcProgram, log: *mut c_char);
     nvrtcGetProgramLogSize(prog: nvrtcProgram, log_size_ret: *mut usize);
-    nvrtcVersion(major: *mut c_int, minor: *mut c_int);
 }

@@ -2,7 +2,7 @@
 
 use ringfleet_actor::prelude::*;
 use ringfleet_gpu::cuda::CudaError;
-use ringfleet_gpu::cuda::compile::{compile, compile_to_ptx};
+use ringfleet_gpu::cuda::compile::{compile, compile_to_ptx, measure, nvrtc_version};
 use ringfleet_gpu::cuda::types::device_types;
 use ringfleet_kernels::{Arch, DeviceType, Geometry, Unit, Variant};
 
@@ -18,6 +18,36 @@ fn shipped() -> Vec<DeviceType> {
 fn compiles_for(major: u32) {
     let cubin = compile(&unit(&shipped(), major)).unwrap_or_else(|error| panic!("sm_{major}0: {error}"));
     assert!(cubin.starts_with(b"\x7fELF"), "a cubin is an ELF file");
+}
+
+const TURING: Arch = Arch { major: 7, minor: 5 };
+
+/// The kernel of one in a group of so many T4s. The device code asserts that it needs no more shared memory than its option says.
+fn unit_of_t4(types: &[DeviceType], devices: u32) -> Unit {
+    let geometry = Geometry::for_group(40, devices).for_capability((7, 5)).fit_shared_memory(64 << 10);
+    Unit::new(&geometry.expect("it fits"), TURING, Variant::default(), types).expect("a possible geometry")
+}
+
+/// A T4's multiprocessor has 65,536 registers for the 640 threads of a block, and gives them out in eights.
+fn fits_a_t4(unit: &Unit) {
+    let resources = measure(unit).unwrap_or_else(|error| panic!("{error}"));
+    println!("NVRTC {:?}: {resources:?}", nvrtc_version());
+    assert!(resources.registers <= 96, "{resources:?}");
+}
+
+#[test]
+#[ignore = "full tier: archs"]
+fn full_archs_shipped_types_compile_for_turing() {
+    fits_a_t4(&unit_of_t4(&shipped(), 1));
+}
+
+/// The wide types of the demos are among these. Combiners beside them, in the largest group, leave the least shared memory.
+#[test]
+#[ignore = "full tier: archs"]
+fn full_archs_the_types_of_the_demos_compile_for_a_group_of_turing_gpus() {
+    use ringfleet_actors::{scorer, sums, wide};
+    let types = [ringfleet_app_actors::types(), wide::types(), scorer::types(), ringfleet_actor::types![sums::Sums]];
+    fits_a_t4(&unit_of_t4(&device_types(&types.concat()).expect("shipped types have device code"), 8).in_a_hurry());
 }
 
 #[test]
@@ -54,10 +84,24 @@ fn the_portable_kernel_compiles() {
     assert!(compile_to_ptx(&unit).unwrap_or_else(|error| panic!("{error}")).contains("ringfleet_sizes"));
 }
 
+/// Fails where device code uses an intrinsic of sm_80. Only ptxas checks inline assembly, so this looks for the known instructions.
+#[test]
+#[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
+fn only_the_kernel_of_a_t4_does_without_the_instructions_of_ampere() {
+    let types = device_types(&ringfleet_actor::types![ringfleet_actors::counter::Counter]).expect("it has device code");
+    let has = |arch: &str| {
+        let mut unit = unit_of_t4(&types, 1).in_a_hurry();
+        unit.options[0] = format!("-arch={arch}");
+        let ptx = compile_to_ptx(&unit).unwrap_or_else(|error| panic!("{error}"));
+        ["redux.sync", "cp.async"].map(|instruction| ptx.contains(instruction))
+    };
+    assert_eq!([has("compute_75"), has("compute_80")], [[false; 2], [true; 2]]);
+}
+
 #[test]
 #[ignore = "full tier: archs"]
 fn full_archs_portable_kernels_of_the_shipped_types_compile() {
-    for (major, minor) in [(8, 0), (8, 6), (9, 0), (10, 0), (12, 0)] {
+    for (major, minor) in [(7, 5), (8, 0), (8, 6), (9, 0), (10, 0), (12, 0)] {
         let unit = Unit::portable(Arch { major, minor }, &shipped()).expect("possible");
         assert!(compile(&unit).unwrap_or_else(|error| panic!("sm_{major}{minor}: {error}")).starts_with(b"\x7fELF"));
     }

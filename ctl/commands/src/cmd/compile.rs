@@ -25,7 +25,7 @@ pub struct CompileArgs {
         value_name = "LIST",
         value_enum,
         value_delimiter = ',',
-        default_value = "sm_80,sm_86,sm_90,sm_100,sm_120"
+        default_value = "sm_75,sm_80,sm_86,sm_90,sm_100,sm_120"
     )]
     arch: Vec<Target>,
     /// Folder to write to [default: where nodes look, which is $RINGFLEET_KERNELS or PROGRAM.kernels beside this program].

@@ -24,6 +24,8 @@ pub const SEED: &str = "RINGFLEET_SEED";
 const DEFAULT_SEED: &str = "1";
 /// Builds device code with sanitizers, and with a yield at every access to shared memory.
 pub const CHECKED: (&str, &str) = ("RINGFLEET_EMULATED_BUILD", "checked");
+/// Makes the GPUs T4s, with the oldest driver that is supported.
+pub const T4: [(&str, &str); 2] = [("RINGFLEET_EMULATED_MODEL", "t4"), ("RINGFLEET_EMULATED_DRIVER", "12000")];
 /// Names a file to which each [`Run`] is appended in place of running.
 const PLAN: &str = "RINGFLEET_EMULATED_PLAN";
 
@@ -107,6 +109,7 @@ impl Run {
             .envs(variables(self.gpus, self.multiprocessors))
             .env("RINGFLEET_EMULATED_ERRORS", &errors)
             .env_remove("RINGFLEET_NVSHMEM")
+            .env_remove("RINGFLEET_NVRTC")
             .envs(self.variables.iter().cloned())
             .env(SEED, self.seed())
             .output()

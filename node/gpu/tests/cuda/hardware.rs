@@ -1,12 +1,16 @@
 //! The kernel fits every supported GPU, and unsuitable ones are reported.
 
+use std::collections::BTreeSet;
+
 use ringfleet_gpu::cuda::doctor::{Asked, State};
+use ringfleet_gpu::cuda::driver::Module;
 use ringfleet_gpu::cuda::look::diagnose;
 
 use super::*;
 
 /// Compute capability, the most multiprocessors of a model, and KiB of shared memory per block.
-const SUPPORTED: [((u32, u32), u32, u32); 6] = [
+const SUPPORTED: [((u32, u32), u32, u32); 7] = [
+    ((7, 5), 40, 64),
     ((8, 0), 108, 163),
     ((8, 6), 84, 99),
     ((8, 9), 142, 99),
@@ -25,7 +29,7 @@ fn every_supported_gpu_has_a_geometry_alone_and_in_groups() {
             geometry.batch
         })
     });
-    assert_eq!(batches.map(|batches| batches[0]), [1536, 768, 768, 1920, 1920, 768]);
+    assert_eq!(batches.map(|batches| batches[0]), [384, 1536, 768, 768, 1920, 1920, 768]);
     assert_eq!(Geometry::for_multiprocessors(40).fit_shared_memory(32 << 10), None);
 }
 
@@ -76,4 +80,77 @@ fn unusual_emulated_gpus() {
 #[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
 fn small_emulated_gpus_start_and_unsuitable_ones_are_reported() {
     emulated::run(7, module_path!(), &["unusual_emulated_gpus"]);
+}
+
+/// The emulator has NVRTC of both series.
+#[test]
+#[ignore = "entry point of child processes"]
+fn emulated_t4() {
+    let report = diagnose(&Asked { gpus: vec![0], nvshmem: false }).expect("a report");
+    let seen = |what: &str| &report.findings.iter().find(|finding| finding.what == what).expect("a finding").seen;
+    assert!(report.is_well() && report.usable == [0], "{report:?}");
+    assert!(seen("gpu 0").contains("sm_75") && seen("gpu 0").ends_with("64 KiB shared memory"), "{report:?}");
+    assert!(seen("nvrtc").contains("driver of CUDA 12.0") && seen("nvrtc").ends_with("/libnvrtc.so.12"), "{report:?}");
+    assert!(seen("nvjitlink").starts_with("12."), "{report:?}");
+
+    let main = "extern \"C\" __global__ void idle() {}".into();
+    let cubin = compile(&Unit { main, headers: Vec::new(), options: Vec::new() }).expect("it compiles");
+    let module = Module::load(&Gpu::open(0).expect("it is supported"), &cubin).expect("it loads");
+    module.kernel("idle", 65_536).expect("it fits");
+    let error = module.kernel("idle", 65_537).expect_err("it does not fit").to_string();
+    assert!(error.contains("needs 65537 bytes of shared memory per block, and this GPU has 65536"), "{error}");
+}
+
+#[test]
+#[ignore = "entry point of child processes"]
+fn emulated_driver_with_a_newer_nvrtc() {
+    let report = diagnose(&Asked { gpus: vec![0], nvshmem: false }).expect("a report");
+    assert!(!report.is_well() && report.usable.is_empty(), "{report:?}");
+    let error = Gpu::open(0).expect_err("it is refused").to_string();
+    assert!(
+        error.contains("a driver for CUDA 12 cannot load its code; run `pip install 'ringfleet[cuda12]'`"),
+        "{error}"
+    );
+}
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
+fn a_t4_with_the_oldest_driver_gets_nvrtc_12_and_refuses_what_it_cannot_run() {
+    emulated::run_with(1, 4, &emulated::T4, module_path!(), &["emulated_t4"]);
+    let newer = [&emulated::T4[..], &[("RINGFLEET_NVRTC", "libnvrtc.so.13")]].concat();
+    emulated::run_with(1, 4, &newer, module_path!(), &["emulated_driver_with_a_newer_nvrtc"]);
+}
+
+const CONFORMANCE: &str = "on_gpu::conformance";
+const ORDER: &str = "long_messages_keep_their_order_and_contents_on_every_path";
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the GPU emulator needs x86-64")]
+fn an_emulated_t4_keeps_long_messages_in_order() {
+    emulated::run_with(1, 4, &emulated::T4, CONFORMANCE, &[ORDER]);
+}
+
+/// Every conformance test that runs on one emulated GPU of the usual size, without its further settings.
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_a_t4_conforms() {
+    let mut runs = emulated::planned("conformance::", "full_emulator");
+    runs.retain(|run| (run.gpus, run.multiprocessors) == (1, 4));
+    let tests: BTreeSet<&str> = runs.iter().flat_map(|run| &run.tests).map(String::as_str).collect();
+    assert!(tests.contains(&*format!("conformance::{ORDER}")), "{tests:?}");
+    emulated::run_with(1, 4, &emulated::T4, "on_gpu", &Vec::from_iter(tests));
+}
+
+/// A group of eight has the smallest batch.
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_t4s_work_in_groups() {
+    emulated::run_with(2, 4, &emulated::T4, CONFORMANCE, &[ORDER]);
+    emulated::run_with(
+        1,
+        40,
+        &emulated::T4,
+        CONFORMANCE,
+        &["fleet::every_multiprocessor_of_a_gpu_works_in_a_group_of_eight"],
+    );
 }

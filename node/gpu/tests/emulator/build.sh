@@ -15,6 +15,9 @@ compile=(c++ -std=gnu++17 -Wall -Wextra -Werror -fPIC)
 ln -sf libcuda.so libnvshmem_host.so.3
 ln -sf libcuda.so libnvtx3interop.so.1
 cp libcuda.so libnvrtc.so.13
+ln -sf libnvrtc.so.13 libnvJitLink.so.13
+cp libcuda.so libnvrtc.so.12
+ln -sf libnvrtc.so.12 libnvJitLink.so.12
 # An older toolkit's unversioned library, which must not be the one that is loaded.
 cp libcuda.so libnvrtc.so
 touch built

@@ -6,7 +6,7 @@ namespace {
 
 // A GPU with the multiprocessors of a real one needs its memory too, for the rings.
 size_t memory_bytes() { return (size_t)(multiprocessors() <= 32 ? 4 : multiprocessors()) << 30; }
-constexpr size_t THREADS_PER_MULTIPROCESSOR = 2048;
+size_t threads_per_multiprocessor() { return is_t4() ? 1024 : 2048; }
 // The stack size of a new context, which is part of the context's own memory.
 constexpr size_t FIRST_STACK_BYTES = 1024;
 
@@ -110,7 +110,7 @@ int enter(const char *function) {
     if (const int error = enter(__func__)) return error
 
 size_t stack_cost(size_t stack_bytes) {
-    return (std::max(stack_bytes, FIRST_STACK_BYTES) - FIRST_STACK_BYTES) * THREADS_PER_MULTIPROCESSOR * multiprocessors();
+    return (std::max(stack_bytes, FIRST_STACK_BYTES) - FIRST_STACK_BYTES) * threads_per_multiprocessor() * multiprocessors();
 }
 
 size_t free_bytes() {

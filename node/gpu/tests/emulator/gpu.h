@@ -105,8 +105,11 @@ template <class T> unsigned __match_any_sync(unsigned mask, T value) {
 inline unsigned __ballot_sync(unsigned mask, bool yes) { return emulator::collective(emulator::Collective::BALLOT, mask, yes); }
 inline bool __any_sync(unsigned mask, bool yes) { return __ballot_sync(mask, yes) != 0; }
 inline bool __all_sync(unsigned mask, bool yes) { return __ballot_sync(mask, yes) == mask; }
+// Only code for a T4 is given its architecture. It lacks these two.
+#ifndef __CUDA_ARCH__
 inline unsigned __reduce_add_sync(unsigned mask, unsigned value) { return emulator::collective(emulator::Collective::ADD, mask, value); }
 inline unsigned __reduce_or_sync(unsigned mask, unsigned value) { return emulator::collective(emulator::Collective::OR, mask, value); }
+#endif
 
 inline int __popc(unsigned a) { return __builtin_popcount(a); }
 inline int __ffs(int a) { return __builtin_ffs(a); }

@@ -36,8 +36,8 @@ enum Result {
     UNKNOWN = 999
 };
 enum Attribute {
-    MULTIPROCESSORS = 16, WATCHDOG = 17, RESIDENT_THREADS = 39, CAPABILITY_MAJOR = 75, SHARED_BYTES = 97, SHAREABLE = 103, CLUSTERS = 120,
-    MPS = 133
+    MULTIPROCESSORS = 16, WATCHDOG = 17, RESIDENT_THREADS = 39, CAPABILITY_MAJOR = 75, CAPABILITY_MINOR = 76, SHARED_BYTES = 97,
+    SHAREABLE = 103, CLUSTERS = 120, LAST_OF_CUDA_12_0 = 129, MPS = 133
 };
 constexpr int FUNCTION_LOCAL_BYTES = 3, LIMIT_STACK_BYTES = 0, COMPILATION_FAILED = 6;
 // Of the persistent kernel, unless a fault rule says otherwise.
@@ -45,9 +45,21 @@ constexpr size_t KERNEL_STACK_BYTES = 2048;
 // For a missing device: a code that no released driver has, as a newer driver may return.
 constexpr int NO_DEVICE = 54321;
 
+// With RINGFLEET_EMULATED_MODEL=t4 the GPUs are T4s, and else H200s. Both have fewer multiprocessors than the real ones.
+bool is_t4() {
+    const char *model = std::getenv("RINGFLEET_EMULATED_MODEL");
+    return model != nullptr && model == Text("t4");
+}
+
+// Such as 12000. Whatever it is, this library has only functions that the driver of CUDA 12.0 has.
+int driver_version() {
+    const char *version = std::getenv("RINGFLEET_EMULATED_DRIVER");
+    return version == nullptr ? 99000 : std::atoi(version);
+}
+
 // GPUs from the third on are unusual, for tests of `doctor`.
 enum Unusual { SMALL_GPU = 2, DISPLAY_GPU, MPS_GPU, TINY_GPU, OLD_GPU };
-int shared_bytes(int device) { return (device == SMALL_GPU ? 99 : device == TINY_GPU ? 32 : 227) << 10; }
+int shared_bytes(int device) { return (is_t4() ? 64 : device == SMALL_GPU ? 99 : device == TINY_GPU ? 32 : 227) << 10; }
 thread_local int current_device = 0;
 
 // The blocks that a GPU holds at once: by default three workers and the router.
@@ -126,13 +138,17 @@ void await_turn(bool in_a_hurry) {
     while (access(gate.c_str(), F_OK) == 0 && std::atoi(read(gate).c_str()) < builds) usleep(10000);
 }
 
-// Where this library lies, and gpu.h beside it.
-Text folder() {
+Text own_file() {
     Dl_info info;
-    dladdr((void *)&folder, &info);
-    const Text path = info.dli_fname;
-    return path.substr(0, path.rfind('/'));
+    dladdr((void *)&own_file, &info);
+    return info.dli_fname;
 }
+
+// Where this library lies, and gpu.h beside it.
+Text folder() { return own_file().substr(0, own_file().rfind('/')); }
+
+// The major version of CUDA that this copy of the library stands for.
+int series() { return own_file().substr(own_file().rfind('.')) == ".12" ? 12 : 13; }
 
 } // namespace
 
@@ -322,9 +338,10 @@ extern "C" {
 
 int nvrtcVersion(int *major, int *minor) {
     // Ringfleet caches kernels by this version, which keeps the different builds of one source apart.
-    *major = 13, *minor = 99 - is_checked() + (planted().empty() ? 0 : 2 + 2 * (std::hash<Text>()(planted()) % 100000000));
+    *major = series(), *minor = 99 - is_checked() + (planted().empty() ? 0 : 2 + 2 * (std::hash<Text>()(planted()) % 100000000));
     return OK;
 }
+int nvJitLinkVersion(int *major, int *minor) { return nvrtcVersion(major, minor); }
 int nvrtcCreateProgram(Program **to, const char *main, const char *, int count, const char *const *texts,
                        const char *const *names) {
     *to = new Program{main, "", "", {}};
@@ -347,6 +364,7 @@ int nvrtcCompileProgram(Program *program, int count, const char *const *options)
     if (is_checked()) passed += " -fsanitize=thread,alignment,shift,bounds -fno-sanitize-recover=all --param=tsan-instrument-func-entry-exit=0";
     for (int at = 0; at < count; at++)
         if (std::strncmp(options[at], "-D", 2) == 0) passed += Text(" ") + options[at];
+        else if (std::strcmp(options[at], "-arch=sm_75") == 0) passed += " -D__CUDA_ARCH__=750";
         // Unoptimised, a hundred workers are too slow for the device's timeouts.
         else if (std::strcmp(options[at], "-Ofc=max") == 0 && multiprocessors() <= 32) passed += " -O0";
     program->translate(facts);
@@ -396,7 +414,7 @@ int cuGetErrorString(int error, const char **text) {
     return OK;
 }
 int cuDriverGetVersion(int *version) {
-    *version = 99000;
+    *version = driver_version();
     return OK;
 }
 int cuDeviceGetCount(int *count) {
@@ -412,14 +430,16 @@ int cuDeviceGetName(char *to, int bytes, int) {
     return OK;
 }
 int cuDeviceGetAttribute(int *to, int what, int device) {
+    if (what > LAST_OF_CUDA_12_0 && driver_version() < 12030) return INVALID;
     switch (what) {
     case MULTIPROCESSORS: *to = multiprocessors(); break;
-    case RESIDENT_THREADS: *to = THREADS_PER_MULTIPROCESSOR; break;
-    case CAPABILITY_MAJOR: *to = device == OLD_GPU ? 7 : 9; break;
+    case RESIDENT_THREADS: *to = threads_per_multiprocessor(); break;
+    case CAPABILITY_MAJOR: *to = is_t4() || device == OLD_GPU ? 7 : 9; break;
+    case CAPABILITY_MINOR: *to = is_t4() ? 5 : 0; break;
     case WATCHDOG: *to = device == DISPLAY_GPU; break;
     case SHARED_BYTES: *to = shared_bytes(device); break;
     case SHAREABLE: *to = 1; break;
-    case CLUSTERS: *to = device != OLD_GPU; break;
+    case CLUSTERS: *to = !is_t4() && device != OLD_GPU; break;
     case MPS: *to = device == MPS_GPU; break;
     default: *to = 0;
     }
@@ -633,7 +653,7 @@ int cuEventRecord(Event *event, Stream *stream) {
     *event = std::chrono::steady_clock::now();
     return OK;
 }
-int cuEventElapsedTime_v2(float *ms, Event *begin, Event *end) {
+int cuEventElapsedTime(float *ms, Event *begin, Event *end) {
     if (*begin == Event() || *end < *begin) return INVALID;
     *ms = std::chrono::duration<float, std::milli>(*end - *begin).count();
     return OK;
@@ -703,8 +723,8 @@ int cuFuncGetAttribute(int *to, int attribute, Function *function) {
     return OK;
 }
 int cuFuncSetAttribute(Function *, int, int bytes) { return bytes <= shared_bytes(current_device) ? OK : INVALID; }
-int cuOccupancyMaxActiveBlocksPerMultiprocessor(int *blocks, Function *, int, size_t) {
-    *blocks = 1;
+int cuOccupancyMaxActiveBlocksPerMultiprocessor(int *blocks, Function *, int threads, size_t bytes) {
+    *blocks = (size_t)threads <= threads_per_multiprocessor() && bytes <= (size_t)shared_bytes(current_device);
     return OK;
 }
 // Only of kernels whose clusters are pairs.

@@ -84,8 +84,12 @@ RF_FN void store_system_16(void *p, uint4 v) {
     for (u32 at = 0; at < 2; at++) emulated_store((u64 *)emulator::aligned(p, 16) + at, both[at]);
 }
 RF_FN void *kept_address(void *shared) { return shared; }
+#ifdef __CUDA_ARCH__
+#include "turing.cuh"
+#else
 RF_FN void copy_async_16(void *shared, const void *global) { *(uint4 *)emulator::aligned(shared, 16) = __ldcg((const uint4 *)global); }
 RF_FN void copy_async_wait() {}
+#endif
 RF_FN void prefetch_l2(const void *) {}
 RF_FN ulonglong2 load_keys(const void *p) {
     emulator::step();

@@ -84,10 +84,8 @@ fn compile((ty, target): Job<'_>, types: &[DeviceType]) -> CtlResult<Resources> 
 }
 
 pub(crate) fn no_compiler(attempt: &str, error: CudaError) -> CtlError {
-    let CudaError::Missing { .. } = error else { return CtlError::failed(attempt, error) };
-    let cause = "NVRTC (libnvrtc.so.13) was not found; install the CUDA 13 toolkit, or the wheel's extra `ringfleet[cuda]`, \
-                 or run `pip install 'nvidia-cuda-nvrtc==13.*'` and add its nvidia/cu13/lib folder to LD_LIBRARY_PATH";
-    CtlError::failed(attempt, cause)
+    let CudaError::Missing { hint, .. } = error else { return CtlError::failed(attempt, error) };
+    CtlError::failed(attempt, format!("NVRTC was not found; {hint}"))
 }
 
 /// The results of `work`, in the order of `jobs`.
@@ -113,7 +111,8 @@ mod tests {
 
     #[test]
     fn a_missing_compiler_is_named_with_a_way_to_install_it() {
-        let error = no_compiler(ATTEMPT, CudaError::Missing { library: "libnvrtc.so", hint: "" }).to_string();
+        let hint = ringfleet_gpu::cuda::toolkit::Series::for_driver(None).install;
+        let error = no_compiler(ATTEMPT, CudaError::Missing { library: "libnvrtc.so", hint }).to_string();
         assert!(error.contains("libnvrtc.so.13") && error.contains("pip install"), "{error}");
     }
 

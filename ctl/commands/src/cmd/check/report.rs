@@ -95,7 +95,9 @@ fn warnings(ty: &DeviceType, arch: Target, resources: &Resources) -> Vec<Warning
         let count = thousands(resources.f64_instructions);
         warn(
             "f64",
-            format!("{count} f64 operations, which this GPU runs at 1/64 of the rate of f32. Use f32 or integers."),
+            format!(
+                "{count} f64 operations, which this GPU runs at 1/32 of the rate of f32 or less. Use f32 or integers."
+            ),
         );
     }
     warnings
