@@ -104,6 +104,7 @@ fn choose_devices(devices: &str, nodes: u16) -> CtlResult<(Vec<String>, Vec<Stri
     if list != DeviceList::auto() {
         return Ok((vec![devices.to_owned(); usize::from(nodes)], Vec::new()));
     }
+    // Python's `LocalCluster` warns of every reason but this one, which it knows by its words.
     let Gpus { usable, mut left_out } =
         probe(Path::new(OWN_PROGRAM)).unwrap_or_else(|| Gpus::none("this machine has no NVIDIA driver"));
     let spare = usable.iter().skip(usize::from(nodes));

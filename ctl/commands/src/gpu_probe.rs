@@ -19,7 +19,7 @@ const DOCTOR_LIMIT: Duration = Duration::from_secs(20);
 pub(crate) struct Gpus {
     /// Ordinals of the usable ones.
     pub(crate) usable: Vec<u32>,
-    /// Why each other one is left out, as sentences for the user.
+    /// Why each other one is left out, as sentences for the user. Python's `LocalCluster` knows them by `no GPU is used: ` and `gpu:N is not used: `.
     pub(crate) left_out: Vec<String>,
 }
 
@@ -30,13 +30,24 @@ impl Gpus {
     }
 }
 
-/// Asks the `doctor` of `program`. `None` if the machine has no NVIDIA device files.
+/// Asks the `doctor` of `program`. `None` if the machine has neither an NVIDIA GPU nor the driver's device files.
 pub(crate) fn probe(program: &Path) -> Option<Gpus> {
-    ["/dev/nvidiactl", "/dev/dxg"].iter().find(|file| Path::new(file).exists())?;
+    if !["/dev/nvidiactl", "/dev/dxg"].iter().any(|file| Path::new(file).exists()) {
+        let reason = "the NVIDIA GPU has no driver here; install release 525 or later, or give this container the GPU";
+        return has_nvidia_gpu(Path::new("/sys/bus/pci/devices")).then(|| Gpus::none(reason));
+    }
     Some(
         report_of(program)
             .map_or_else(|reason| Gpus::none(&format!("`ringfleet doctor` failed: {reason}")), Doctor::gpus),
     )
+}
+
+/// Whether one of these PCI devices is a display controller by NVIDIA. Its data-centre GPUs have that class too.
+fn has_nvidia_gpu(devices: &Path) -> bool {
+    std::fs::read_dir(devices).into_iter().flatten().flatten().any(|device| {
+        let read = |name| std::fs::read_to_string(device.path().join(name)).unwrap_or_default();
+        read("vendor").trim() == "0x10de" && read("class").starts_with("0x03")
+    })
 }
 
 /// The UUID of each visible GPU by device name. `None` if the `doctor` of `program` fails or sees no GPU.
@@ -94,7 +105,11 @@ struct Finding {
 
 impl Doctor {
     fn gpus(self) -> Gpus {
+        let is_gpu = |what: &str| what.strip_prefix("gpu ").is_some_and(|ordinal| ordinal.parse::<u32>().is_ok());
+        let has_good_gpu = self.findings.iter().any(|finding| is_gpu(&finding.what) && finding.state == "ok");
         let reason = |Finding { what, seen, hint, .. }: &Finding| match what.as_str() {
+            // Installing it would not help.
+            "nvrtc" if !has_good_gpu => None,
             "driver" | "nvrtc" | "gpu" if self.usable.is_empty() => {
                 Some(format!("no GPU is used: {what}: {seen}; {hint}"))
             }
@@ -126,7 +141,7 @@ mod tests {
     fn a_gpu_that_is_left_out_has_its_reason() {
         let (good, optional) = (["gpu 0", "ok", "H200", ""], ["nvshmem", "absent", "not found", "optional"]);
         assert_eq!(
-            left_out(&[0], &[good, optional, ["gpu 1", "warning", "T4", "too old"]]),
+            left_out(&[0], &[good, optional, ["gpu 1", "warning", "P100", "too old"]]),
             ["gpu:1 is not used: too old"]
         );
         let old_compiler = ["nvrtc", "warning", "12.4", "version 13 is needed"];
@@ -134,6 +149,25 @@ mod tests {
             left_out(&[], &[good, optional, old_compiler]),
             ["no GPU is used: nvrtc: 12.4; version 13 is needed"]
         );
+        assert_eq!(
+            left_out(&[], &[["gpu 0", "warning", "P100", "too old"], old_compiler]),
+            ["gpu:0 is not used: too old"]
+        );
+    }
+
+    #[test]
+    fn a_gpu_without_a_driver_is_found_among_the_pci_devices() {
+        let devices = tempfile::tempdir().expect("a folder");
+        let add = |name: &str, vendor: &str, class: &str| {
+            let device = devices.path().join(name);
+            std::fs::create_dir(&device).expect("a folder");
+            std::fs::write(device.join("vendor"), format!("{vendor}\n")).expect("written");
+            std::fs::write(device.join("class"), format!("{class}\n")).expect("written");
+            has_nvidia_gpu(devices.path())
+        };
+        assert!(!add("another vendor's GPU", "0x8086", "0x030000"));
+        assert!(!add("an NVSwitch", "0x10de", "0x068000"));
+        assert!(add("a T4", "0x10de", "0x030200"));
     }
 
     #[test]

@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 import time
+import warnings
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -90,6 +91,40 @@ def test_errors_of_the_command_name_their_cause(local: ringfleet.LocalCluster) -
         ringfleet.LocalCluster(nodes=0, binary=BINARY)
     with pytest.raises(ringfleet.ConfigError, match="/no/such/file"):
         ringfleet.LocalCluster(binary="/no/such/file")
+
+
+def gpu_warnings(binary: str | Path, devices: str = "auto") -> list[str]:
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        ringfleet.LocalCluster(devices=devices, binary=binary).close()
+    assert all(it.category is RuntimeWarning and it.filename == __file__ for it in caught)
+    return [str(it.message) for it in caught]
+
+
+def test_an_unused_gpu_is_warned_of_once_with_its_remedy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def saying(*lines: str) -> Path:
+        """A command that starts nothing, and says what `dev up` would on such a machine."""
+        (tmp_path / "said").write_text("\n".join(["devices: n1 on cpu:2", *lines, ""]))
+        (tmp_path / "ringfleet").write_text(f"#!/bin/sh\ncat {tmp_path}/said >&2\n")
+        (tmp_path / "ringfleet").chmod(0o755)
+        return tmp_path / "ringfleet"
+
+    compiler = "no GPU is used: nvrtc: the library `libnvrtc.so` was not found; run `pip install 'ringfleet[cuda12]'`"
+    display = "gpu:1 is not used: use a GPU without a display, or force it with `--devices gpu:1`"
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    assert gpu_warnings(saying(compiler, display)) == []
+    monkeypatch.delenv("CUDA_VISIBLE_DEVICES")
+    [warning] = gpu_warnings(saying(compiler, display))
+    assert compiler in warning and 'force it with `devices="gpu:1"`' in warning
+    assert gpu_warnings(saying(compiler, display)) == []
+    assert gpu_warnings(saying("no GPU is used: this machine has no NVIDIA driver")) == []
+
+
+def test_cpus_that_were_chosen_or_are_all_there_is_cause_no_warning() -> None:
+    assert gpu_warnings(BINARY, devices="cpu") == []
+    vendors = {file.read_text().strip() for file in Path("/sys/bus/pci/devices").glob("*/vendor")}
+    if "0x10de" not in vendors and not Path("/dev/dxg").exists():
+        assert gpu_warnings(BINARY) == []
 
 
 def test_a_cluster_ends_with_its_block() -> None:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
 import tempfile
+import warnings
 import weakref
 from collections.abc import Mapping
 from importlib import metadata
@@ -19,6 +21,10 @@ from ._errors import ConfigError, Error, InvalidError, RefusedError, UnknownOutc
 
 # By the exit code of the command.
 _ERRORS: dict[int, type[Error]] = {2: InvalidError, 3: RefusedError, 4: UnknownOutcomeError}
+
+# The lines in which `dev up --devices auto` says why it leaves a GPU out, but for that of a machine without one.
+_UNUSED_GPU = re.compile(r"^(?:no GPU is|gpu:\d+ is not) used: (?!this machine has no NVIDIA).+", re.MULTILINE)
+_warned: set[str] = set()
 
 # Its input ends when the interpreter does, also by SIGKILL. `dev down` fails while an interrupted `dev up` still runs.
 _JANITOR = """
@@ -46,6 +52,18 @@ def _find_binary(given: str | os.PathLike[str] | None) -> str:
     )
 
 
+def _warn_of_unused_gpus(said: str) -> None:
+    """Warns once in a process for each reason: Python's own filter would warn again in every cell of a notebook."""
+    # Hiding all GPUs is the usual way to choose CPUs.
+    if os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1"):
+        return
+    reasons = [reason for reason in _UNUSED_GPU.findall(said) if reason not in _warned]
+    if reasons:
+        text = re.sub(r"`--devices (\S+)`", r'`devices="\1"`', "\n".join(reasons)).replace("--nodes", "`nodes`")
+        warnings.warn(f"{text}\nName the `devices` of the LocalCluster to silence this.", RuntimeWarning, stacklevel=3)
+        _warned.update(reasons)
+
+
 def _stop(janitor: subprocess.Popen[bytes], owner: int) -> None:
     # A forked child must not stop its parent's cluster. It holds the pipe open too, hence the line.
     if os.getpid() == owner:
@@ -58,6 +76,7 @@ class LocalCluster:
 
     `devices` is as in `ringfleet dev up`. `binary` is a build with your own actor types; by default it is the wheel's.
     A node that is lost is replaced after `lease_ms`. The default lets it outlast a machine that is busy with training.
+    If `auto` leaves an NVIDIA GPU unused, a `RuntimeWarning` gives the reason and the remedy.
     """
 
     def __init__(
@@ -86,13 +105,17 @@ class LocalCluster:
         self._stop = weakref.finalize(self, _stop, janitor, os.getpid())
         shape = ["--coordinators=1", f"--nodes={nodes}", f"--workers={workers}", f"--devices={devices}"]
         try:
-            self.run("dev", "up", f"--dir={folder / 'dev'}", f"--lease-ms={lease_ms}", *shape)
+            started = self._run("dev", "up", f"--dir={folder / 'dev'}", f"--lease-ms={lease_ms}", *shape)
+            _warn_of_unused_gpus(started.stderr)
         except BaseException:
             self._stop()
             raise
 
     def run(self, *arguments: str, input: str = "") -> str:
         """Runs a `ringfleet` command on this cluster, and returns what it has printed."""
+        return self._run(*arguments, input=input).stdout
+
+    def _run(self, *arguments: str, input: str = "") -> subprocess.CompletedProcess[str]:
         if not self._stop.alive:
             raise RefusedError("the local cluster is closed")
         deadline = [] if any(it.startswith("--deadline") for it in arguments) else ["--deadline=1m"]
@@ -101,7 +124,7 @@ class LocalCluster:
         if done.returncode != 0:
             cause = done.stderr.rpartition("error: ")[2].strip() or f"exit code {done.returncode}"
             raise _ERRORS.get(done.returncode, Error)(cause)
-        return done.stdout
+        return done
 
     def apply(self, name: str, spec: Mapping[str, object]) -> None:
         """Creates or updates an actor set from the `spec` of its manifest, and waits until it runs."""
