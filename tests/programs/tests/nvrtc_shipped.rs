@@ -35,10 +35,14 @@ fn fits_a_t4(unit: &Unit) {
     assert!(resources.registers <= 96, "{resources:?}");
 }
 
+/// Only a few types are optimised, as on a device: all together would take many minutes and gigabytes.
 #[test]
 #[ignore = "full tier: archs"]
 fn full_archs_shipped_types_compile_for_turing() {
-    fits_a_t4(&unit_of_t4(&shipped(), 1));
+    use ringfleet_actors::{counter, sums, wide};
+    fits_a_t4(&unit_of_t4(&shipped(), 1).in_a_hurry());
+    let few = device_types(&ringfleet_actor::types![counter::Counter, sums::Sums, wide::Swarm]);
+    fits_a_t4(&unit_of_t4(&few.expect("shipped types have device code"), 1));
 }
 
 /// The wide types of the demos are among these. Combiners beside them, in the largest group, leave the least shared memory.
