@@ -9,7 +9,10 @@
 //! 3. The lap returns the subject's *evidence*: a count that only this path raises.
 //!
 //! Laps grow while they are quick or show no evidence, so one workload suits a GPU, its emulator and a CPU.
+//!
+//! A lap is mostly the host's work, so it gives no rate. Some paths end with *chains*: messages that only the subject's actors pass on.
 
+mod card;
 mod models;
 mod outcome;
 mod paths;

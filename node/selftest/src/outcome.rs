@@ -97,7 +97,7 @@ pub struct Outcome {
     pub laps: u32,
     /// Slots that the subject handled in the laps that were equal.
     pub messages: u64,
-    /// In the last of those laps, from its first message until the host saw the device idle.
+    /// Of messages between actors, while the host only waits. `None` for a path that has no such workload.
     pub messages_per_second: Option<f64>,
     /// The whole path, with the waits for the compiler.
     pub seconds: f64,

@@ -1,11 +1,13 @@
 //! The table of paths. A lap must make the same calls on every device, whatever it observes there.
 
 mod messages;
+mod python;
 mod state;
 mod wide;
 
 use ringfleet_abi::Envelope;
 use ringfleet_abi::hash::mix64;
+use ringfleet_actor::loaded::ActorType;
 use ringfleet_probes::clerk::Clerk;
 use ringfleet_probes::courier::Courier;
 use ringfleet_probes::relay::{Hop, Relay};
@@ -46,6 +48,21 @@ pub struct Path {
     /// Its sets, given the number of the subject's workers, or 2 if that is less.
     pub(crate) sets: fn(u16) -> Vec<Set>,
     pub(crate) lap: fn(&mut Rig<'_>, Lap<'_>) -> Step<u64>,
+    /// What gives the path a rate, after its laps.
+    pub(crate) chain: Option<Chain>,
+}
+
+/// Adds a tell to a key of the path's first set. With a seed, it leads to so many handler calls, one after the other.
+pub(crate) type Chain = fn(Set, &mut Vec<Envelope>, u64, u64, u32);
+
+impl Path {
+    /// The types of the optimised kernel that the path waits for, in the kernel's order.
+    #[must_use]
+    pub fn types(&self) -> Vec<ActorType> {
+        let mut sets = (self.sets)(2);
+        sets.sort_by_key(|set| set.id().0);
+        sets.into_iter().map(Set::actor_type).collect()
+    }
 }
 
 /// The parameters of one lap.
@@ -72,7 +89,7 @@ impl Lap<'_> {
     }
 }
 
-/// Short messages between all workers, asks and a fault. The start check runs this path alone.
+/// Short messages between all workers, asks and a fault. The start check runs this path alone, without a rate.
 pub const PLAIN: Path = Path {
     name: "plain",
     needs: Needs::Nothing,
@@ -80,11 +97,12 @@ pub const PLAIN: Path = Path {
     scale_max: 256,
     sets: |workers| vec![Set::dense::<Relay>(workers, 64)],
     lap: messages::plain,
+    chain: None,
 };
 
 /// All paths. Those with the same types share a kernel.
 pub const PATHS: &[Path] = &[
-    PLAIN,
+    Path { chain: Some(messages::hop), ..PLAIN },
     Path {
         name: "runs",
         needs: Needs::Gpu,
@@ -92,6 +110,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 16,
         sets: |_| vec![Set::dense::<Relay>(2, 1024)],
         lap: messages::runs,
+        chain: None,
     },
     Path {
         name: "overflow",
@@ -100,6 +119,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 1,
         sets: |_| vec![Set::dense::<Relay>(2, 1024)],
         lap: messages::overflow,
+        chain: None,
     },
     Path {
         name: "growth",
@@ -108,6 +128,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 16,
         sets: |_| vec![Set::hashed::<Relay>(2)],
         lap: state::growth,
+        chain: None,
     },
     Path {
         name: "hot",
@@ -116,6 +137,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 64,
         sets: |_| vec![Set::dense::<Relay>(2, 256)],
         lap: messages::hot,
+        chain: None,
     },
     Path {
         name: "swap",
@@ -124,6 +146,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 1,
         sets: |workers| vec![Set::dense::<Relay>(workers, 64)],
         lap: state::swap,
+        chain: None,
     },
     Path {
         name: "long",
@@ -132,6 +155,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 64,
         sets: |workers| vec![Set::dense::<Courier>(workers, 8)],
         lap: messages::long,
+        chain: None,
     },
     Path {
         name: "timers",
@@ -140,6 +164,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 64,
         sets: |_| vec![Set::dense::<Clerk>(2, 1024)],
         lap: messages::timers,
+        chain: None,
     },
     Path {
         name: "combiners",
@@ -148,6 +173,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 256,
         sets: |_| vec![Set::dense::<Clerk>(2, 512)],
         lap: messages::combiners,
+        chain: None,
     },
     Path {
         name: "tables",
@@ -156,6 +182,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 64,
         sets: |workers| vec![Set::dense::<Clerk>(workers, 64)],
         lap: state::tables,
+        chain: None,
     },
     Path {
         name: "models",
@@ -164,6 +191,16 @@ pub const PATHS: &[Path] = &[
         scale_max: 64,
         sets: |workers| vec![Set::dense::<Clerk>(workers, 64)],
         lap: state::models,
+        chain: None,
+    },
+    Path {
+        name: "python",
+        needs: Needs::Nothing,
+        evidence: "payments scored",
+        scale_max: 16,
+        sets: |workers| vec![Set::uploaded(workers, 64)],
+        lap: python::payments,
+        chain: Some(python::spree),
     },
     Path {
         name: "shadows",
@@ -172,6 +209,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 64,
         sets: |workers| vec![Set::dense::<Clerk>(workers, 64)],
         lap: state::shadows,
+        chain: None,
     },
     Path {
         name: "transfers",
@@ -180,6 +218,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 16,
         sets: |_| vec![Set::dense::<Clerk>(2, 1024)],
         lap: state::transfers,
+        chain: None,
     },
     Path {
         name: "wide",
@@ -188,6 +227,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 16,
         sets: |workers| vec![Set::dense::<Field>(workers, 2), Set::dense::<Depot>(2, 8)],
         lap: wide::loops,
+        chain: None,
     },
     Path {
         name: "bulk",
@@ -196,6 +236,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 64,
         sets: |_| vec![Set::dense::<Field>(1, 1), Set::dense::<Depot>(2, 4)],
         lap: wide::bulk,
+        chain: None,
     },
     Path {
         name: "stealing",
@@ -204,6 +245,7 @@ pub const PATHS: &[Path] = &[
         scale_max: 256,
         sets: |_| vec![Set::dense::<Field>(1, 4), Set::dense::<Depot>(1, 1)],
         lap: wide::stealing,
+        chain: None,
     },
     Path {
         name: "group",
@@ -212,5 +254,6 @@ pub const PATHS: &[Path] = &[
         scale_max: 256,
         sets: |workers| vec![Set::dense::<Relay>(workers, 64)],
         lap: state::group,
+        chain: None,
     },
 ];

@@ -122,6 +122,12 @@ impl Totals {
         self.0[0]
     }
 
+    /// The counters after so many tells from the host, each of which leads to `steps` handler calls in a chain.
+    pub(crate) fn after_chains(self, chains: u64, steps: u64) -> Self {
+        let added = [chains * steps, 0, 0, chains * (steps - 1), chains, chains, 0];
+        Self(std::array::from_fn(|at| self.0[at] + added[at]))
+    }
+
     /// The first counter for which `differs(expected, found)` holds.
     pub(crate) fn difference(self, found: Self, differs: fn(&u64, &u64) -> bool) -> Option<Difference> {
         let at = (0..Self::NAMES.len()).find(|at| differs(&self.0[*at], &found.0[*at]))?;

@@ -42,7 +42,7 @@ pub(crate) struct Rig<'a> {
     pub(crate) record: Record,
     /// The counters at each point of the lap where the reference was idle. The reference appends, and the subject consumes.
     pub(crate) idle_points: VecDeque<Totals>,
-    /// Time in [`Rig::push_queue`] and [`Rig::settle_with`].
+    /// Time in [`Rig::push_queue`] and [`Rig::settle_with`], the host's work included.
     pub(crate) busy: Duration,
     /// Messages that left the device in bundles.
     pub(crate) packed: u64,

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfleet_abi::hash::mix64;
 use ringfleet_cpu::CpuDevice;
 use ringfleet_device::{CpuDeviceConfig, Device};
 use ringfleet_env::Clock;
 
 use crate::outcome::{Abort, Evidence, Outcome, Step, Verdict};
-use crate::paths::{Lap, Needs, Path};
+use crate::paths::{Chain, Lap, Needs, Path};
 use crate::record::Totals;
 use crate::rig::{Rig, Side};
+use crate::set::Set;
 
 /// A path that shows no evidence in so many laps is not taken.
 const LAPS_MAX: u32 = 40;
@@ -18,6 +20,10 @@ const LAPS_MAX: u32 = 40;
 const GROWTH: u64 = 4;
 /// Laps without evidence grow until one takes this long.
 const SEARCH_LAP: Duration = Duration::from_secs(1);
+/// Chains that are in flight for each worker while a rate is measured.
+const CHAINS_PER_WORKER: u64 = 512;
+/// The steps of the first chains, and of the longest.
+const CHAIN_STEPS: std::ops::RangeInclusive<u32> = 4..=1 << 20;
 /// The reference never waits for another thread, so only a bug reaches these.
 const REFERENCE_LIMITS: Limits =
     Limits { stall: Duration::from_secs(30), deadline: Duration::from_secs(600), lap: Duration::ZERO };
@@ -41,7 +47,7 @@ pub struct Limits {
     pub stall: Duration,
     /// A device that is still working after so long has timed out.
     pub deadline: Duration,
-    /// Laps grow until the messages of one take this long, on both devices together.
+    /// Laps grow until the messages of one take this long, on both devices together. So do chains, on the subject.
     pub lap: Duration,
 }
 
@@ -81,16 +87,34 @@ fn run_laps(path: &Path, subject: Subject<'_>, limits: Limits, clock: &Arc<dyn C
         subject.finish_lap()?;
         std::mem::take(&mut reference.record).compare(&std::mem::take(&mut subject.record))?;
 
-        let (messages, busy) = (Totals::of(&subject.counters).handled(), std::mem::take(&mut subject.busy));
-        outcome.messages_per_second = Some((messages - outcome.messages) as f64 / busy.as_secs_f64().max(1e-6));
+        let messages = Totals::of(&subject.counters).handled();
         (outcome.messages, outcome.evidence) = (messages, Some(Evidence { counted: path.evidence, count }));
-        let took = busy + std::mem::take(&mut reference.busy);
+        let took = std::mem::take(&mut subject.busy) + std::mem::take(&mut reference.busy);
         if scale < path.scale_max && took < if count == 0 { SEARCH_LAP } else { limits.lap } {
             scale *= GROWTH;
         } else if count != 0 {
+            let rate = path.chain.map(|chain| rate(&mut subject, sets[0], chain, limits.lap));
+            outcome.messages_per_second = rate.transpose()?;
             return Ok(());
         } else if path.scale_max == 1 || outcome.laps >= LAPS_MAX || subject.waited > limits.deadline / 2 {
             return Err(Abort::new(Verdict::NotTaken, format!("no {} in {} laps", path.evidence, outcome.laps)));
         }
+    }
+}
+
+/// Messages per second in chains that last at least `enough`, which dwarfs their start and the age of a GPU's counters.
+/// The reference would take too long for them, so only the counters are checked.
+fn rate(subject: &mut Rig<'_>, set: Set, chain: Chain, enough: Duration) -> Step<f64> {
+    let (chains, mut steps) = (CHAINS_PER_WORKER * u64::from(set.shards), *CHAIN_STEPS.start());
+    loop {
+        let mut slots = Vec::new();
+        (0..chains).for_each(|at| chain(set, &mut slots, at % set.count(), mix64(at), steps));
+        subject.idle_points.push_back(Totals::of(&subject.counters).after_chains(chains, steps.into()));
+        subject.run(slots)?;
+        let took = std::mem::take(&mut subject.busy);
+        if took >= enough || steps >= *CHAIN_STEPS.end() {
+            return Ok((chains * u64::from(steps)) as f64 / took.as_secs_f64().max(1e-6));
+        }
+        steps *= GROWTH as u32;
     }
 }

@@ -31,6 +31,8 @@ enum Defect {
     AddsHop,
     /// Makes the first hop one step shorter.
     DropsHop,
+    /// Shortens the first hop of the chains that give a rate.
+    DropsChainStep,
     /// Pauses its workers at the first ask for a digest.
     Hangs,
     /// Stops its workers there.
@@ -53,6 +55,9 @@ impl Device for Defective {
                 Defect::AddsHop | Defect::DropsHop if slot.kind == Hop::KIND && !self.has_struck => {
                     let ttl = &mut slot.payload[12];
                     (*ttl, self.has_struck) = (if self.defect == Defect::AddsHop { *ttl + 1 } else { *ttl - 1 }, true);
+                }
+                Defect::DropsChainStep if slot.kind == Hop::KIND && slot.payload[12] == 3 && !self.has_struck => {
+                    (slot.payload[12], self.has_struck) = (2, true);
                 }
                 Defect::Hangs | Defect::Dies if slot.kind == Read::KIND && !self.has_struck => {
                     let control = if self.defect == Defect::Hangs { Control::Pause } else { Control::Stop };
@@ -137,6 +142,8 @@ fn cpu_threads_pass_every_path_that_they_have() {
         let outcome = run_on(workers, Defect::None, path, PATIENT);
         assert_eq!(outcome.verdict, Verdict::Passed, "{workers} workers: {outcome:?}");
         assert!(outcome.messages > 0 && outcome.evidence.is_some_and(|it| it.count > 0), "{outcome:?}");
+        let has_rate = outcome.messages_per_second.is_some_and(|rate| rate > 0.0);
+        assert_eq!(has_rate, ["plain", "python"].contains(&path.name), "{outcome:?}");
     }
 }
 
@@ -190,6 +197,19 @@ fn a_message_too_many_or_too_few_is_a_wrong_result_and_no_hang() {
         assert_eq!(outcome.verdict, Verdict::WrongResult, "{outcome:?}");
         assert!(outcome.first_difference.is_some_and(|it| it.place.starts_with("counter of")), "{defect:?}");
     }
+}
+
+#[test]
+fn chains_that_lose_a_message_give_no_rate() {
+    let outcome = run_on(2, Defect::DropsChainStep, path("plain"), Limits { stall: Duration::from_secs(3), ..PATIENT });
+    assert_eq!((outcome.verdict, outcome.messages_per_second), (Verdict::WrongResult, None), "{outcome:?}");
+    assert!(outcome.evidence.is_some(), "the lap before the chains was right: {outcome:?}");
+}
+
+#[test]
+fn a_wrong_reply_of_the_python_actor_names_its_type() {
+    let difference = run_on(2, Defect::FlipsReplies, path("python"), PATIENT).first_difference.expect("a difference");
+    assert!(difference.place.starts_with("reply slot 0 of selftest.card 0"), "{difference}");
 }
 
 #[test]

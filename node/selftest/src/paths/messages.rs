@@ -1,6 +1,6 @@
 //! The paths that messages take.
 
-use ringfleet_abi::{Flags, WorkerIndex};
+use ringfleet_abi::{Envelope, Flags, WorkerIndex};
 use ringfleet_probes::clerk::{Scatter, Tick};
 use ringfleet_probes::courier::{Announce, Collect, Letter};
 use ringfleet_probes::relay::{Add, Divide, Hop, Mark, Read, Stream};
@@ -9,6 +9,7 @@ use ringfleet_runs::{Guard, Queue, Run, ShardKeys};
 use super::Lap;
 use crate::outcome::Step;
 use crate::rig::Rig;
+use crate::set::Set;
 
 /// A GPU worker's fixed spill (`Geometry::spill_slots`). Further messages lie in the page pool.
 const SPILL_SLOTS: u64 = 131_072;
@@ -37,6 +38,11 @@ pub(super) fn plain(rig: &mut Rig<'_>, lap: Lap<'_>) -> Step<u64> {
     rig.run(slots)?;
     let device = rig.device();
     Ok((0..device.workers()).map(|worker| device.counters(WorkerIndex(worker)).handled).min().unwrap_or(0))
+}
+
+/// A chain of hops between pseudo-random actors.
+pub(super) fn hop(set: Set, slots: &mut Vec<Envelope>, key: u64, seed: u64, steps: u32) {
+    set.tell(slots, key, &Hop { seed, keys: set.count() as u32, ttl: steps - 1 });
 }
 
 pub(super) fn runs(rig: &mut Rig<'_>, lap: Lap<'_>) -> Step<u64> {

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use ringfleet_abi::control::TYPE_SLOT;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::{Control, Epoch, RestartMode, RouteTarget, ShardId, Status, WorkerIndex};
 use ringfleet_actor::TableDescriptor;
-use ringfleet_device::tables::TableBuffer;
+use ringfleet_device::tables::{SharedTable, TableBuffer};
 
 use super::{Rig, Side};
+use crate::card;
 use crate::outcome::{Abort, Step, Verdict};
 use crate::set::Set;
 
@@ -23,7 +25,7 @@ impl Rig<'_> {
             self.submit(Control::AddSet {
                 set: set.id(),
                 tag: fnv1a32(set.ty.name.as_bytes()),
-                type_index: Some(first_type + set.type_index),
+                type_index: set.type_index.map(|index| first_type + index),
                 keys: set.keys,
                 shards: set.shards,
                 actors_per_shard: u32::MAX,
@@ -31,6 +33,9 @@ impl Rig<'_> {
             })?;
         }
         let (workers, epoch, mut awaited) = (u32::from(self.device().workers()), Epoch(1), Vec::new());
+        for set in sets.iter().filter(|set| set.type_index.is_none()) {
+            awaited.push(self.upload(*set)?);
+        }
         for (set, shard) in sets.iter().flat_map(|set| set.all_shards().map(move |shard| (set, shard))) {
             let worker = WorkerIndex((u32::from(shard.index.0) * workers / u32::from(set.shards)) as u16);
             self.submit(Control::Assign { shard, epoch, worker })?;
@@ -51,6 +56,18 @@ impl Rig<'_> {
         }
         self.sets.extend(sets);
         self.commit()
+    }
+
+    /// Makes the package the type of a set, as a node does. Returns the answer, which the set's assignments wait for.
+    fn upload(&mut self, set: Set) -> Step<Status> {
+        let failed = |error| Abort::error(format!("loading the package: {error}"));
+        let code = ringfleet_cpu::load_package(card::PACKAGE).map_err(failed)?;
+        let data = SharedTable::of_package(card::PACKAGE, code).map_err(|error| failed(error.to_string()))?;
+        let (set, slot, table) = (set.id(), TYPE_SLOT, self.ticket());
+        self.device().put_table(table, data);
+        self.submit(Control::LoadTable { table })?;
+        self.submit(Control::BindTable { set, slot, table })?;
+        Ok(Status::TableBound { set, slot, table })
     }
 
     /// The worker that owns a shard.
@@ -116,7 +133,7 @@ impl Rig<'_> {
         let mut buffer = TableBuffer::new(bytes.len() as u64).map_err(failed)?;
         buffer.bytes_mut().copy_from_slice(bytes);
         let data = buffer.finish(descriptor, version).map_err(failed)?;
-        let slot = set.ty.tables().iter().position(|read| read.tag() == descriptor.tag());
+        let slot = set.actor_type().tables().iter().position(|read| read.tag() == descriptor.tag());
         let (set, slot) = (set.id(), slot.expect("paths bind only tables that the type reads") as u16);
         self.device().put_table(table, data);
         self.submit(Control::LoadTable { table })?;
