@@ -11,6 +11,7 @@
 //! | [`environment`], `stacks` | the driver's variables that could hang a kernel; the memory of its stacks |
 //! | [`start`], [`prebuilt`] | the kernel that a device process starts with; those built ahead of time |
 //! | [`trial`] | a launch of that kernel on memory of its own, for the start check |
+//! | [`ahead`] | optimised kernels that are built side by side, before a device asks for them |
 //! | [`memory_map`] | all memory of a device, allocated before the launch |
 //! | [`port`] | the host's ends of the rings |
 //! | [`kernel`] | load, launch |
@@ -39,6 +40,7 @@
 //!
 //! GPUs of different processes send to each other, too, where an agent makes a group of them (`ringfleet-process`).
 
+pub mod ahead;
 pub mod baseline;
 pub mod capabilities;
 pub mod compile;

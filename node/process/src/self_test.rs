@@ -1,9 +1,12 @@
 //! The devices of `ringfleet doctor --self-test`. Each path gets fresh device processes, so a hang or a fault in one hides no other.
 
+use std::path::Path as FilePath;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringfleet_actor::TypeDescriptor;
+use ringfleet_actor::loaded::ActorType;
+use ringfleet_cuda::ahead::Builds;
 use ringfleet_cuda::trial::CheckVerdict;
 use ringfleet_cuda::{CudaError, prebuilt, sharing, types};
 use ringfleet_device::Device;
@@ -21,6 +24,9 @@ use crate::start_check;
 const PROBES_VARIABLE: &str = "RINGFLEET_SELF_TEST_DEVICE";
 /// The path that starts a GPU as a node does, with the program's own start kernel and its start check.
 const START: &str = "start";
+/// The environment of a path's device. The program's prebuilt kernels have other types, and would each be ignored with a warning.
+const PATH_VARIABLES: [(&str, &str); 3] =
+    [(PROBES_VARIABLE, "1"), (start_check::VARIABLE, "off"), (prebuilt::FOLDER_VARIABLE, "/nonexistent")];
 /// Enough for every path, and little enough for a GPU that others use.
 const ARENA_BYTES: u64 = 256 << 20;
 /// A device has hung after so long without progress, or after the deadline if that is shorter.
@@ -75,6 +81,39 @@ impl SelfTest {
             (Ok(None), None) => self.run_start(clock),
         };
         Outcome { seconds: clock.monotonic_ns().saturating_sub(began_ns) as f64 / 1e9, ..outcome }
+    }
+
+    /// The types of the optimised kernel that each of these paths waits for. Paths that the device lacks have none.
+    pub fn kernels<'a>(&'a self, names: &'a [&str]) -> impl Iterator<Item = Vec<ActorType>> + 'a {
+        let is_run = |path: &&Path| names.contains(&path.name) && matches!(self.lacks(path.needs), Ok(None));
+        PATHS.iter().filter(is_run).map(Path::types)
+    }
+
+    /// Builds side by side those of these kernels that `cache` lacks, for the GPU `ordinal` alone, which is this device.
+    /// `built` is told of each one's types, and of its seconds or its error.
+    ///
+    /// # Errors
+    /// The GPU cannot be opened, or a type has no device code.
+    pub fn build_kernels(
+        &self,
+        (ordinal, cache): (u32, &FilePath),
+        kernels: &[Vec<ActorType>],
+        clock: &Arc<dyn Clock>,
+        built: impl Fn(&str, Result<f64, CudaError>) + Sync,
+    ) -> Result<(), CudaError> {
+        let builds = Builds::missing(ordinal, kernels, cache)?;
+        if builds.is_empty() {
+            return Ok(());
+        }
+        std::thread::scope(|scope| {
+            // A start leaves in the cache whatever it had to compile. If one fails, so does a later one, which reports it.
+            scope.spawn(|| {
+                drop(self.start(&ringfleet_probes::types(), &PATH_VARIABLES, clock));
+                drop(self.start(&self.types, &[(start_check::VARIABLE, "off")], clock));
+            });
+            builds.run(&**clock, built);
+        });
+        Ok(())
     }
 
     fn gpus(&self) -> u16 {
@@ -135,10 +174,7 @@ impl SelfTest {
     }
 
     fn run_path(&self, path: &Path, clock: &Arc<dyn Clock>) -> Outcome {
-        // The program's prebuilt kernels have other types, and would each be ignored with a warning.
-        let variables =
-            [(PROBES_VARIABLE, "1"), (start_check::VARIABLE, "off"), (prebuilt::FOLDER_VARIABLE, "/nonexistent")];
-        let members = match self.start(&ringfleet_probes::types(), &variables, clock) {
+        let members = match self.start(&ringfleet_probes::types(), &PATH_VARIABLES, clock) {
             Ok(members) => members,
             Err(error) => return of_launch(path.name, &error),
         };

@@ -1,12 +1,13 @@
 //! `ringfleet doctor --self-test`: runs every path of each device, and compares the results with CPU workers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use ringfleet_actor::TypeRegistry;
+use ringfleet_actor::loaded::ActorType;
 use ringfleet_env::{Clock, SystemClock};
 use ringfleet_gpu::CpuDeviceConfig;
 use ringfleet_gpu::cuda::doctor::Report;
@@ -19,8 +20,10 @@ use crate::app::App;
 use crate::devices::{Defaults, DeviceList, Fabric, OWN_PROGRAM};
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Table};
+use crate::settings::cubin_cache;
 
 const ATTEMPT: &str = "running the self-test";
+const PATH_DEADLINE: Duration = Duration::from_secs(120);
 /// The variables that a report shows. None of them holds a secret.
 const SWITCH_PREFIXES: [&str; 4] = ["RINGFLEET_GPU_", "RINGFLEET_NVSHMEM", "RINGFLEET_KERNELS", "NVSHMEM_"];
 const CUDA_VARIABLES: [&str; 5] = [
@@ -80,12 +83,17 @@ pub(super) fn run(
     heading: &str,
 ) -> CtlResult {
     let types = TypeRegistry::new(app.types.iter().copied()).map_err(|error| CtlError::usage(ATTEMPT, error))?;
-    let (deadline, clock): (_, Arc<dyn Clock>) =
-        (args.path_deadline.unwrap_or(Duration::from_secs(120)), Arc::new(SystemClock));
+    let (deadline, clock): (_, Arc<dyn Clock>) = (args.path_deadline.unwrap_or(PATH_DEADLINE), Arc::new(SystemClock));
     let mut results = Vec::new();
     for (device, launches, wanted) in devices(list, fabric, &machine.usable) {
         let test = SelfTest { launches, wanted, types: types.iter().collect(), deadline };
-        for path in test.paths().filter(|path| args.only.is_empty() || args.only.iter().any(|only| only == path)) {
+        let is_chosen = |path: &&str| args.only.is_empty() || args.only.iter().any(|only| only == path);
+        let paths: Vec<&str> = test.paths().filter(is_chosen).collect();
+        if let Err(error) = build(&test, &device, &paths, &[]) {
+            // The path that needs the kernel builds it again, and has the verdict.
+            out::say(format_args!("warning: {error}"));
+        }
+        for path in paths {
             let outcome = test.run(path, &clock);
             out::say(format_args!("{device} {path}: {}", outcome.verdict));
             results.push(Row { device: device.clone(), outcome });
@@ -111,6 +119,35 @@ pub(super) fn run(
         (true, false) => Err(CtlError::failed(ATTEMPT, format!("failed: {}", failed.join(", ")))),
         (false, _) => Err(CtlError::failed(ATTEMPT, "these devices have none of the chosen paths")),
     }
+}
+
+/// Builds side by side the kernels that a GPU needs for these paths of the self-test, and for a set of each of these types alone.
+///
+/// # Errors
+/// The GPU cannot be used, or a kernel was not built.
+pub fn build_kernels(app: &App, gpu: u32, paths: &[&str], alone: &[&str]) -> CtlResult {
+    let types = TypeRegistry::new(app.types.iter().copied()).map_err(|error| CtlError::usage(ATTEMPT, error))?;
+    devices(&DeviceList::auto(), Fabric::default(), &[gpu]).into_iter().try_for_each(|(device, launches, wanted)| {
+        let test = SelfTest { launches, wanted, types: types.iter().collect(), deadline: PATH_DEADLINE };
+        build(&test, &device, paths, alone)
+    })
+}
+
+/// Does nothing for CPU workers, and for a group, which has only one kernel.
+fn build(test: &SelfTest, device: &str, paths: &[&str], alone: &[&str]) -> CtlResult {
+    let Some(gpu) = device.strip_prefix("gpu-").and_then(|ordinal| ordinal.parse().ok()) else { return Ok(()) };
+    let alone = alone.iter().filter_map(|name| test.types.iter().find(|ty| ty.name == *name));
+    let kernels: Vec<_> = test.kernels(paths).chain(alone.map(|ty| vec![ActorType::Linked(ty)])).collect();
+    let (attempt, failed) = (format!("building the kernels of {device}"), Mutex::new(Vec::new()));
+    let built = |types: &str, outcome: Result<f64, _>| match outcome {
+        Ok(seconds) => out::say(format_args!("{device}: built the kernel of {types} in {seconds:.1} s")),
+        Err(error) => failed.lock().unwrap_or_else(PoisonError::into_inner).push(format!("{types}: {error}")),
+    };
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    test.build_kernels((gpu, &cubin_cache()), &kernels, &clock, built)
+        .map_err(|error| CtlError::failed(&attempt, error))?;
+    let failed = failed.into_inner().unwrap_or_else(PoisonError::into_inner);
+    if failed.is_empty() { Ok(()) } else { Err(CtlError::failed(attempt, failed.join("; "))) }
 }
 
 /// Every device alone, and then every group. CPU workers run in a process, like a GPU.
