@@ -1,6 +1,12 @@
 //! The demonstrations of `graph` on a graph of twelve vertices and of `txmon` on a ledger of thirty transactions: a cluster of real processes prints
 //! these tables and nothing else. That of `nexmark`, against SQLite. And a cluster whose start is interrupted.
 
+#[path = "../../node/gpu/tests/common/emulated.rs"]
+#[allow(clippy::expect_used, reason = "a test fails by panicking")]
+mod emulated;
+#[path = "demo/report.rs"]
+mod report;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -22,6 +22,14 @@ use crate::device::{self, Plan, Rig, Row};
 /// The verbs of `bench`.
 #[derive(Debug, Subcommand)]
 pub enum BenchVerb {
+    /// Run the self-test and the main benchmarks within a time limit, and write one file to attach to an issue.
+    Report(crate::report::ReportArgs),
+    /// Build the kernels of `bench report` side by side. Started by that command.
+    #[command(hide = true)]
+    Kernels(crate::report::KernelsArgs),
+    /// Run a command that ends when its parent does. Started by `bench report`.
+    #[command(hide = true)]
+    Tied(crate::report::TiedArgs),
     /// Benchmark one device: throughput, latency, ingress and egress, capture and restore, copies between GPUs.
     Device(DeviceArgs),
     /// Measure checked rates and open-loop latency through real clients and nodes, on temporary local clusters.
@@ -77,6 +85,9 @@ pub struct DeviceArgs {
     /// GPU memory for actors, in MiB [default: half of the free memory, at most 128 GiB].
     #[arg(long, value_name = "MIB")]
     pub arena_mib: Option<u64>,
+    /// Run tiny workloads, to try the command. Their rates mean nothing.
+    #[arg(long)]
+    pub quick: bool,
 }
 
 /// What was measured on what.
@@ -121,6 +132,9 @@ impl BenchVerb {
 pub fn start(app: &App, verb: BenchVerb) -> Running<'_> {
     Box::pin(async move {
         match &verb {
+            BenchVerb::Report(args) => crate::report::run(app, args).await,
+            BenchVerb::Kernels(args) => crate::report::build_kernels(app, args),
+            BenchVerb::Tied(args) => crate::report::run_tied(args),
             BenchVerb::Device(args) => run_device(app, args),
             BenchVerb::Cluster(args) => crate::cluster::run(app, args).await,
             BenchVerb::Bank(args) => crate::bank::run(app, args).await,
@@ -212,6 +226,10 @@ fn measure(app: &App, args: &DeviceArgs, trace_one_in: u32) -> Result<Outcome, S
     let workers = device.workers();
     let per_second = if wanted.kind() == Kind::Gpu { 5_000_000_000 } else { 4_000_000 };
     let mut plan = Plan::for_device(per_second, u64::from(workers) * u64::from(wanted.spill_slots()), gpus);
+    if args.quick {
+        plan = Plan { actors: vec![256], others: 4096, millis: 20, asks: 20, through: 2048, hops: 50, ..plan };
+        plan.in_flight = plan.in_flight.min(256);
+    }
     if !args.remote.is_empty() {
         if workers == 1 {
             return Err("--remote needs two workers or more; this device has one".into());

@@ -20,6 +20,7 @@ pub mod migrate;
 #[cfg(feature = "demo")]
 pub mod nexmark;
 mod quic;
+pub mod report;
 pub mod score;
 pub mod start;
 pub mod tenants;

@@ -33,7 +33,9 @@ impl Testbed {
         configure: impl FnOnce(&mut LocalConfig),
         measure: impl AsyncFnOnce(&mut Self) -> CtlResult<T>,
     ) -> CtlResult<T> {
-        let folder = tempfile::Builder::new().prefix("ringfleet-bench-").tempdir();
+        // A report reads the logs of a step that has failed, and removes the folder itself.
+        let is_kept = std::env::var_os(crate::report::FOLDER_VARIABLE).is_some();
+        let folder = tempfile::Builder::new().prefix("ringfleet-bench-").disable_cleanup(is_kept).tempdir();
         let folder = folder.map_err(|error| CtlError::failed(ATTEMPT, error))?;
         let mut config =
             LocalConfig { coordinators: 1, nodes: 1, ..LocalConfig::new(folder.path().to_owned(), "bench") };

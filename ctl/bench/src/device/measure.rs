@@ -78,7 +78,7 @@ pub(super) const LIMIT_NS: u64 = 30_000_000_000;
 const WINDOW_MIN_NS: u64 = 20_000_000;
 /// The most steps of one message.
 const STEPS_MAX: u64 = 10_000_000;
-/// Steps of all messages of the first flight.
+/// Steps of all messages of the first flight, unless the plan is for fewer messages.
 const PILOT_MESSAGES: u64 = 4_000_000;
 /// The most messages in flight at once, however much a device holds.
 const IN_FLIGHT_MAX: u64 = 4 << 20;
@@ -392,7 +392,7 @@ fn throughput(rig: &mut Rig, load: &Load, actors: u64, plan: &Plan) -> Result<Ro
         before = rig.settled_after(&before, actors)?;
     }
     let enough_ns = (plan.millis * 1_000_000) as f64;
-    let mut steps = (PILOT_MESSAGES / messages).clamp(8, 4096);
+    let mut steps = (PILOT_MESSAGES.min(plan.through) / messages).clamp(8, 4096);
     let mut tries = 0;
     let (counted, per_second) = loop {
         let flown = flight(rig, load, actors, messages, steps as u32)?;
