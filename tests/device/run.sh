@@ -7,7 +7,7 @@
 # A STEP may be a pattern, such as 'demo*'. Steps run in the order given; the default is all.
 #   --budget SECONDS   no step runs past this time; the steps that do not fit are listed as not run
 #   --out DIR          where each step's output and summary.txt are saved as soon as the step ends
-# Exit code: 0 if every selected step that this machine can run has passed, 1 if one failed, 3 if the budget ran out first.
+# Exit code: 0 if every selected step that this machine can run has passed, 1 if one failed, 3 if the time ran out first.
 set -uo pipefail
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
@@ -15,6 +15,8 @@ here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 # Name, estimated seconds on an H200 with a cold kernel cache, limit in seconds, program, what else it needs.
 table='
 demo             45  180  ringfleet       -
+python-actor     30  240  ringfleet       python
+report          120  610  ringfleet       -
 self-test       140  480  ringfleet       -
 bench           180  420  ringfleet       -
 bench-score      75  240  ringfleet       -
@@ -65,7 +67,7 @@ nvshmem-tests    60  300  on_gpu          nvshmem
 nvshmem-bench   200  500  ringfleet       nvshmem
 '
 
-# Sets `command` to the command line of a step.
+# command_of NAME LIMIT: sets `command` to the command line of a step.
 command_of() {
     local ringfleet="$here/ringfleet" device=("$here/ringfleet" bench device --devices gpu:0)
     local on_gpu=("$here/on_gpu" --include-ignored --nocapture --test-threads 1 --skip emulated --skip as_a_started_process --skip ::full_)
@@ -75,6 +77,9 @@ command_of() {
     doctor) command=("$ringfleet" doctor --devices gpu:0) ;;
     self-test) command=("$ringfleet" doctor --self-test --devices gpu:0 -o json) ;;
     demo) command=("$ringfleet" demo) ;;
+    python-actor) command=(python3 "$here/first_answer.py" "$ringfleet" --devices gpu:0) ;;
+    # The report keeps its limit by itself, and then still says what it has.
+    report) command=("$ringfleet" bench report --devices gpu:0 --out "$out/report.json" --time-limit $(($2 - 10))) ;;
     demo-*) command=("$ringfleet" demo --app "${1#demo-}") ;;
     # Every shard on the GPU.
     alone-*) command=("$ringfleet" demo --app "${1#alone-}" --nodes 1 --devices gpu:0) ;;
@@ -158,8 +163,13 @@ build() (
     copy on_gpu test --workspace --no-run --test on_gpu
     copy gpus,ringfleet-under-test test --workspace --no-run --test gpus
     copy ringfleet_cuda test --workspace --no-run --lib
+    if [[ "${steps[*]} " == *" python "* ]]; then
+        cargo build --release -p ringfleet-python || exit 1
+        rm -rf "$to/python" && mkdir "$to/python" && cp -R ctl/python/python/ringfleet "$to/python/"
+        strip -o "$to/python/ringfleet/_native.abi3.so" "${CARGO_TARGET_DIR:-target}/release/libringfleet_python.so" || exit 1
+    fi
     cp node/gpu/examples/cuda_bench/run.sh "$to/cuda_bench.sh"
-    cp "$here/run.sh" tests/peers/{score,wavesim,montecarlo}.{py,cu} tests/peers/{audio,graph}.py "$to/"
+    cp "$here/run.sh" ctl/python/examples/first_answer.py tests/peers/{score,wavesim,montecarlo}.{py,cu} tests/peers/{audio,graph}.py "$to/"
     git describe --always --dirty >"$to/commit"
     ls -l "$to"
 )
@@ -176,6 +186,8 @@ PYTHON
 lacks() {
     if [[ ! -x "$here/$1" ]]; then
         echo "$1 was not built"
+    elif [[ "$2" == python ]]; then
+        python3 -c 'from ringfleet import LocalCluster' 2>/dev/null || echo "the Python package was not built"
     elif [[ "$2" != - && "$2" != library ]] && ((gpus < 2)); then
         echo "it needs two GPUs"
     elif [[ ("$2" == nvshmem || "$2" == library) && -z "${RINGFLEET_REQUIRE_NVSHMEM:-}" ]] &&
@@ -200,11 +212,15 @@ step() {
         is_incomplete=1
         return
     fi
-    command_of "$name"
+    limit=$((left < limit ? left : limit))
+    command_of "$name" "$limit"
     # timeout signals its whole process group, so no node keeps the GPU from the next step.
-    timeout --kill-after 5 $((left < limit ? left : limit)) "${command[@]}" </dev/null >"$out/$name.txt" 2>&1 || code=$?
+    timeout --kill-after 5 "$limit" "${command[@]}" </dev/null >"$out/$name.txt" 2>&1 || code=$?
     if ((code == 0)) && ! grep -q '^running 0 tests' "$out/$name.txt"; then
         note "$name" "ok, $((SECONDS - begun)) s"
+    elif [[ "$name" == report ]] && ((code == 4)); then
+        note "$name" "not finished: report.json has what it measured in $((SECONDS - begun)) s"
+        is_incomplete=1
     elif ((code != 0 && SECONDS >= deadline)); then
         note "$name" "not finished: the budget ran out after $((SECONDS - begun)) s"
         is_incomplete=1
@@ -225,6 +241,7 @@ run() {
     fi
     all="gpu:$(seq -s, 0 $((gpus - 1)))"
     LD_LIBRARY_PATH="$(libraries):/usr/local/cuda/lib64:${LD_LIBRARY_PATH:-}"
+    export PYTHONPATH="$here/python${PYTHONPATH:+:$PYTHONPATH}"
     export LD_LIBRARY_PATH RINGFLEET_REQUIRE_GPU=1 XDG_CACHE_HOME="${XDG_CACHE_HOME:-$here/cache}"
     {
         echo "commit $(cat "$here/commit"), $(date -u +%F), $(nproc) cores"
@@ -241,7 +258,7 @@ run() {
 mode=all budget=86400 out=""
 case "${1:-}" in
 list)
-    awk 'NF { printf "%-18s about %3d s%s\n", $1, $2, $5 == "-" ? "" : ", two GPUs" }' <<<"$table"
+    awk 'NF { printf "%-18s about %3d s%s\n", $1, $2, $5 == "-" || $5 == "python" ? "" : ", two GPUs" }' <<<"$table"
     exit
     ;;
 build)
