@@ -8,9 +8,21 @@ typedef uint64_t u64;
 typedef ringfleet_envelope Envelope;
 typedef ringfleet_worker_counters WorkerCounters;
 
+// 1 in the objects of a linked kernel.
+#ifndef RF_LINKED
+#define RF_LINKED 0
+#endif
+#if RF_LINKED
+#include "linked_api.cuh"
+#endif
+
 #if defined(__CUDACC__)
 #define RF_FN __device__ __forceinline__
+#if RF_LINKED
+#define RF_SLOW static __device__ __noinline__
+#else
 #define RF_SLOW __device__ __noinline__
+#endif
 // The upper half of a product.
 RF_FN u64 mul_high(u64 a, u64 b) { return __umul64hi(a, b); }
 RF_FN u32 mul_high32(u32 a, u32 b) { return __umulhi(a, b); }

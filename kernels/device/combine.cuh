@@ -9,7 +9,7 @@
 // When a shard migrates, the agent finds its messages by their sender's key, and a merged message has only one sender. So messages that may reach
 // the agent merge only within their sender's shard.
 //
-// A kernel has all this only if one of its types sends a message with a combiner, and only such types run it.
+// A kernel has all this only if one of its types sends a message with a combiner, and only such types run it. In a linked kernel all types do.
 #pragma once
 #include "send_long.cuh"
 
@@ -125,6 +125,14 @@ RF_FN bool mark_or_claim(Shared &s, CombineKey key) {
     return false;
 }
 
+template <class A> RF_FN u32 combiner_of(const Outgoing &o) {
+#if RF_LINKED
+    return o.combiner;
+#else
+    return A::combiner_of(o.envelope.kind);
+#endif
+}
+
 // place_of() for a send of type A. NONE also if the table has taken the message.
 template <class A> RF_FN u32 place_for(const Params &p, Shared &s, u32 me, Outgoing &o, u32 own_set, const SetEntry &own, Tally &tally) {
     if constexpr (!A::COMBINES) {
@@ -137,7 +145,7 @@ template <class A> RF_FN u32 place_for(const Params &p, Shared &s, u32 me, Outgo
             dead_letter(p, s, copy.to_set, ring - NO_RECORD, copy);
             return NONE;
         }
-        const u32 combiner = flags_of(e) == 0 && e.to_set != RINGFLEET_SET_CLIENT ? A::combiner_of(e.kind) : 0;
+        const u32 combiner = flags_of(e) == 0 && e.to_set != RINGFLEET_SET_CLIENT ? combiner_of<A>(o) : 0;
         const u32 scope = scope_of(ring, own, e.from_key);
         const CombineKey key = combine_key(me, e, scope);
         if (combiner != 0) {

@@ -4,7 +4,7 @@
 #include "memory.cuh"
 #include "rf_layout.cuh"
 
-// A portable kernel (`Unit::portable`) runs with any number of workers and devices, so it reads these sizes at run time. In every other
+// A linked kernel is portable: it runs with any number of workers and devices, so it reads these sizes at run time. In every other
 // kernel they are constants. Arrays and constant expressions must therefore use the *_CAP bounds, not these or what is derived from them.
 #ifdef RF_PEERS_CAP
 struct Sizes {
@@ -39,8 +39,15 @@ static constexpr u32 SPILL_SLOTS = RF_SPILL_SLOTS;     // of a worker
 static constexpr u32 SPILL_PAGE = RF_SPILL_PAGE;       // positions of a page of the spill
 static constexpr u32 SPILL_TABLE = RF_SPILL_TABLE;     // pages that one ring may span
 static constexpr u32 TIMER_SLOTS = RF_TIMER_SLOTS;     // fixed timer slots of a worker
-static constexpr u32 TIMER_SENDS = RF_TIMER_SENDS;     // timers that one handler of this build may set
-static constexpr u32 MAX_SENDS = RF_MAX_SENDS;         // of any type in this build
+static constexpr u32 MAX_SENDS = RF_MAX_SENDS;         // of any type that this build can have
+// The most sends, and timers, of one handler in this kernel. A linked kernel reads them from its table of types.
+#if RF_LINKED
+#define HANDLER_SENDS (+rf_linked_limits.sends)
+#define TIMER_SENDS (+rf_linked_limits.timer_sends)
+#else
+#define HANDLER_SENDS ((u32)RF_MAX_SENDS)
+#define TIMER_SENDS ((u32)RF_TIMER_SENDS)
+#endif
 static constexpr bool LONG_MESSAGES = RF_LONG_MESSAGES; // some type of this build has messages of several slots
 #ifndef RF_BULK
 #define RF_BULK 0

@@ -29,6 +29,9 @@ struct Outgoing {
     Envelope envelope;
     u32 how;
     u32 detail; // the tag of the target's set; the delay of a timer; of a reply, 1 if it is for the sender of the handled message
+#if RF_LINKED
+    u32 combiner; // of the message's kind, or 0
+#endif
 };
 
 // Behind the state in records of types that draw random numbers and of sets that count restarts.
@@ -80,11 +83,25 @@ RF_FN Draw draw(u64 &drawn, u32 set_tag, u64 actor) {
 }
 
 // Payload words beyond the first slot: of the message that is handled, and of each send.
+#if RF_LINKED
+// In a linked kernel the runtime owns these buffers, and that of the sends (linked_type.cuh).
+struct RestOfSends {
+    u64 *words;
+    u32 words_each;
+
+    RF_FN u64 *operator[](u32 send) const { return words + send * words_each; }
+};
+template <u32 MAX, u32 SLOTS> struct LongPayloads {
+    u64 *rest_in;
+    RestOfSends rest_out;
+};
+#else
 template <u32 MAX, u32 SLOTS> struct LongPayloads {
     u64 rest_in[(SLOTS - 1) * 4];
     u64 rest_out[MAX > 0 ? MAX : 1][(SLOTS - 1) * 4];
 };
 template <u32 MAX> struct LongPayloads<MAX, 1> {};
+#endif
 
 template <u32 MAX, u32 SLOTS = 1> struct Ctx : LongPayloads<MAX, SLOTS> {
     const Envelope &message;
@@ -101,10 +118,14 @@ template <u32 MAX, u32 SLOTS = 1> struct Ctx : LongPayloads<MAX, SLOTS> {
     u32 timers = 0; // of the sends
     bool stopped = false, replied = false;
     bool is_dry = false; // sends are only counted (predict.cuh)
+#if RF_LINKED
+    Outgoing *out;
+#else
     Outgoing out[MAX > 0 ? MAX : 1];
+#endif
 
     RF_FN Ctx(const Envelope &incoming, u64 stamp) : message(incoming), hlc(stamp) {
-        if (MAX <= 1) out[0] = {}; // registers; else they would be alive also where nothing is sent
+        if (!RF_LINKED && MAX <= 1) out[0] = {}; // registers; else they would be alive also where nothing is sent
     }
 
     RF_FN u32 length() const { return len_of(message) + (SLOTS == 1 ? 0 : following_slots(message.bits) * 32); }

@@ -122,6 +122,8 @@ RF_FN void handle_batch(const Params &p, Shared &s, u32 me, Team team) {
 #if RF_WIDE
     if (s.wide.has_deferred != 0) run_wide(p, s, me);
 #endif
+    // All handlers have returned, so a hang from here on is not a long step.
+    if (RF_LONG_HANDLERS && threadIdx.x == 0) mark_progress(p, MARK_ROUND);
     // Read by everyone before the first clears it.
     const bool settle = s.gates != 0;
 #if RF_COUNT

@@ -4,6 +4,7 @@
 #include "restarts.cuh"
 #include "timers.cuh"
 #include "timing.cuh"
+#include "tokens.cuh"
 #include "wide_bulk.cuh"
 
 // A fault and its site in one word: `Failure` in kernels/abi/src/operation.rs.
@@ -151,21 +152,23 @@ RF_FN void load_rest(const Shared &s, u32 j, u32 slots, u64 *rest) {
     }
 }
 
-// What a thread has of an actor's state in its registers. A wide actor's stays in `record`.
+// What a thread has of an actor's state in its registers. A wide actor's stays in `record`, as do all in a linked kernel.
 template <class A, class Context = typename A::Context> struct Held {
-    static constexpr bool IS_WIDE = false;
+    static constexpr bool IS_WIDE = false, IS_IN_PLACE = false;
     typedef typename A::State State;
 
-    RF_FN static bool is_too_long(const Envelope &m) { return slots_of(m.bits) > A::SLOTS; }
+    RF_FN static u32 state_bytes(Seat *) { return sizeof(State); }
+    RF_FN static bool is_too_long(const Envelope &m, Seat *) { return slots_of(m.bits) > A::SLOTS; }
     RF_FN static void reset(State &state, uint4 *, Seat *) { A::init(state); }
     RF_FN static u32 handle(State &state, uint4 *, u32, const Envelope &m, Context &ctx, Seat *) { return A::handle(state, m, ctx); }
 };
 #if RF_WIDE
 template <class A, u32 MAX, u32 SLOTS> struct Held<A, WideCtx<MAX, SLOTS>> {
-    static constexpr bool IS_WIDE = true;
+    static constexpr bool IS_WIDE = true, IS_IN_PLACE = true;
     struct State {};
 
-    RF_FN static bool is_too_long(const Envelope &m) { return is_bulk(m.bits) ? bytes_of(m) > A::BULK_IN_BYTES : slots_of(m.bits) > A::SLOTS; }
+    RF_FN static u32 state_bytes(Seat *) { return sizeof(typename A::State); }
+    RF_FN static bool is_too_long(const Envelope &m, Seat *) { return is_bulk(m.bits) ? bytes_of(m) > A::BULK_IN_BYTES : slots_of(m.bits) > A::SLOTS; }
     RF_FN static void reset(State &, uint4 *record, Seat *seat) { fill_bytes(*seat, record + 1, nullptr, sizeof(typename A::State)); }
     RF_FN static u32 handle(State &, uint4 *record, u32 j, const Envelope &m, WideCtx<MAX, SLOTS> &ctx, Seat *seat) {
         begin_invocation<A>(*seat, j, m, ctx);
@@ -179,9 +182,9 @@ template <class A, u32 MAX, u32 SLOTS> struct Held<A, WideCtx<MAX, SLOTS>> {
 
 // Handles message `j`, and with `chain` also those behind it in its bucket, as long as they are for the same set. The record
 // stays in registers from one message of an actor to its next. Returns the first message that is left, or NONE16.
-// Only the owner of a wide actor has a `seat`.
-template <class A>
-RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 set_index, const SetEntry &set, Tally &tally, Seat *seat = nullptr) {
+// Only the owner of a wide actor, and the runtime of a linked kernel, have a `seat`.
+template <class A, class AnySeat = Seat>
+RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 set_index, const SetEntry &set, Tally &tally, AnySeat *seat = nullptr) {
     typedef typename Held<A>::State State;
     static_assert(sizeof(typename A::State) % 16 == 0 && sizeof(State) <= RINGFLEET_STATE_BYTES_MAX, "state is whole 16-byte words");
     static_assert(A::MAX_SENDS <= MAX_SENDS, "the build allows for the type's sends");
@@ -238,16 +241,16 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
 #else
         const u64 hlc = 1;
 #endif
-        Keep *const keep = reinterpret_cast<Keep *>(memory + sizeof(typename A::State) / 16 + 1);
+        Keep *const keep = reinterpret_cast<Keep *>(memory + Held<A>::state_bytes(seat) / 16 + 1);
         typename A::Context ctx(m, hlc);
         ctx.keep = keep;
         ctx.tag = set.tag;
         give_tables(p, s, set, ctx);
         const u32 slots = slots_of(m);
-        if constexpr (A::SLOTS > 1)
+        if constexpr (A::SLOTS > 1 && !RF_LINKED)
             if (!BULK || !is_bulk(m.bits)) load_rest(s, this_one, min(slots, A::SLOTS), ctx.rest_in);
         mark_invocation<A>(p);
-        u32 fault = Held<A>::is_too_long(m) ? FAULT_BAD_MESSAGE : Held<A>::handle(r.state, memory, this_one, m, ctx, seat);
+        u32 fault = Held<A>::is_too_long(m, seat) ? FAULT_BAD_MESSAGE : Held<A>::handle(r.state, memory, this_one, m, ctx, seat);
         if (fault == FAULT_NONE) fault = ctx.fault;
         const u32 site = fault == FAULT_NONE || fault == FAULT_BAD_MESSAGE ? 0 : ctx.site;
         if (A::BROADCASTS && fault == FAULT_NONE && fan_out_of(p, s, ctx.out, ctx.sends, set.tenant) > FAN_OUT_MAX) fault = FAULT_TOO_MANY_SENDS;
@@ -257,7 +260,7 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         u32 timers_at = 0;
         if (fault == FAULT_NONE && ctx.timers != 0 && !reserve_timers(s, ctx.timers, timers_at)) fault = FAULT_TIMER_FULL;
         if (may_record(s, set, m.bits) && fault != FAULT_BAD_MESSAGE)
-            record_invocation<A, Held<A>::IS_WIDE>(p, s, this_one, ctx, r.header.hlc & HLC_MAX, failure_of(fault, site), Held<A>::IS_WIDE ? memory + 1 : r.words + 1);
+            record_invocation<A, Held<A>::IS_IN_PLACE>(p, s, this_one, ctx, r.header.hlc & HLC_MAX, failure_of(fault, site), Held<A>::IS_IN_PLACE ? memory + 1 : r.words + 1);
         if (fault != FAULT_NONE) {
             // A message that no handler takes leaves the actor as it was, and activates none; any other fault fails it.
             u32 dead = RINGFLEET_DEAD_BAD_MESSAGE;
@@ -347,4 +350,12 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         for (u32 w = 0; w <= WORDS; w++) memory[w] = r.words[w];
     }
     return j;
+}
+
+// In place of run_actor(), for a set whose type the kernel lacks.
+RF_FN u32 run_without_type(const Params &p, Shared &s, u32 me, u32 j, bool chain, const SetEntry &set) {
+    const u32 after = chain ? s.after[j] : NONE16;
+    if (ringfleet_is_trial != 0) pass_token(p, s, me, j, set);
+    else bury(p, s, me, j, RINGFLEET_DEAD_NOT_RESIDENT, 0);
+    return after;
 }

@@ -119,14 +119,18 @@ RF_FN void put_send(const Params &p, const Shared &s, u32 &at, const Outgoing &o
     for (u32 w = 0; rest != nullptr && 32 + w * 8 < padded(bytes); w++, at += 8) *span_place<u64>(p, s, at) = rest[w];
 }
 
-// Records the invocation for message `j`, before anything is sent. `state` is in registers, or with IS_WIDE in memory.
+// Records the invocation for message `j`, before anything is sent. `state` is in registers, or with IS_IN_PLACE in memory.
 //
 // This calls nothing, writes a field at a time, and reads the message from the batch again. Else the registers that are alive here
 // would be spilled for every message.
-template <class A, bool IS_WIDE>
+template <class A, bool IS_IN_PLACE>
 RF_FN void record_invocation(const Params &p, Shared &s, u32 j, const typename A::Context &ctx, u64 before, u64 failure, const uint4 *state) {
+#if RF_LINKED
+    const u32 STATE_BYTES = ctx.type->state_bytes, TABLES = ctx.type->table_slots;
+#else
     constexpr u32 STATE_BYTES = sizeof(typename A::State) <= RINGFLEET_STATE_BYTES_MAX ? sizeof(typename A::State) : 0;
     constexpr u32 TABLES = RF_TABLES ? A::TABLE_SLOTS : 0;
+#endif
     const Head m = head_of(s, j);
     const u32 flags = span_flags_of(p, s, m.to_set, m.to_key), payload_bytes = recorded_bytes(m.bits);
     if (flags == 0 && !(m.bits & TRACE_BIT)) return;
@@ -162,7 +166,7 @@ RF_FN void record_invocation(const Params &p, Shared &s, u32 j, const typename A
         put_send(p, s, at, ctx.out[A::MAX_SENDS == 1 ? 0 : k], rest);
     }
     if (state_bytes == 0) return;
-    if constexpr (IS_WIDE) {
+    if constexpr (IS_IN_PLACE) {
 #pragma unroll 1
         for (u32 w = 0; w < STATE_BYTES / 16; w++) put_span_word(p, s, at, state[w]);
     } else {

@@ -15,7 +15,7 @@ struct Team {
     }
 };
 
-#define SPILL (SpillSizes{SPILL_SLOTS, PEERS, MAX_SENDS + 1}) // what an input sends, and a verdict
+#define SPILL (SpillSizes{SPILL_SLOTS, PEERS, HANDLER_SENDS + 1}) // what an input sends, and a verdict
 
 // What a warp takes alone: a message a lane, and no more than an empty spill has room for, should all be new work.
 static constexpr u32 ALONE_ROOM = room_for_new_work({SPILL_SLOTS, PEERS_CAP, MAX_SENDS + 1}, SPILL_SLOTS, false);

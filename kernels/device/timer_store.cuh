@@ -9,8 +9,9 @@
 
 static constexpr u32 PAGE_TIMERS = PAGE_BYTES / sizeof(Timer);
 // Free slots that the store keeps ready: enough for a full batch if that is affordable, and always for a warp that works alone.
-static constexpr u32 TIMERS_OF_BATCH = BATCH * TIMER_SENDS, TIMERS_AFFORDABLE = 4 * TIMER_SLOTS + 32 * TIMER_SENDS;
-static constexpr u32 TIMER_HEADROOM = TIMERS_OF_BATCH < TIMERS_AFFORDABLE ? TIMERS_OF_BATCH : TIMERS_AFFORDABLE;
+#define TIMERS_OF_BATCH (BATCH * TIMER_SENDS)
+#define TIMERS_AFFORDABLE (4 * TIMER_SLOTS + 32 * TIMER_SENDS)
+#define TIMER_HEADROOM (TIMERS_OF_BATCH < TIMERS_AFFORDABLE ? TIMERS_OF_BATCH : TIMERS_AFFORDABLE)
 
 RF_FN u32 *timer_pages_of(const Params &p, u32 me) { return reinterpret_cast<u32 *>(p.timer_pages) + (u64)me * p.timer_pages_max; }
 RF_FN u32 *heap_roots_of(const Params &p, u32 me) { return reinterpret_cast<u32 *>(p.timer_keys) + me * 2 * THREADS; }

@@ -19,8 +19,8 @@ RF_FN u32 timer_limit(const Shared &s, u32 arriving_actors = 0) {
 
 // Inputs whose timers are sure to find slots. An exhausted pool does not slow the worker: handlers that set timers fail.
 RF_FN u32 room_for_timers(const Shared &s) {
-    constexpr u32 EACH = TIMER_SENDS != 0 ? TIMER_SENDS : 1;
-    return TIMER_SENDS == 0 ? BATCH : max(timer_capacity(s) - s.timers_used, TIMER_HEADROOM) / EACH;
+    const u32 each = TIMER_SENDS != 0 ? TIMER_SENDS : 1;
+    return TIMER_SENDS == 0 ? BATCH : max(timer_capacity(s) - s.timers_used, TIMER_HEADROOM) / each;
 }
 
 // One thread, when the batch is chosen.

@@ -132,6 +132,11 @@ impl DeviceType {
         self.has("constexpr u32 TABLES = ")
     }
 
+    /// How many it reads.
+    pub(crate) fn table_slots(&self) -> u32 {
+        self.declared("TABLES").unwrap_or(0)
+    }
+
     /// Lets the kernel merge the messages of these kinds that the type sends (`device/combine.cuh`).
     #[must_use]
     pub fn with_combiners(self, combiners: &[(u16, Combiner)]) -> Self {
@@ -299,7 +304,7 @@ impl DeviceType {
              &message, Context &ctx) {{\n        return {namespace}::handle(state, message, ctx);\n    }}\n}};\nstatic_assert(\
              sizeof(State) == {} && MAX_SENDS == {}, \"descriptor and text agree\");\n}} // namespace {namespace}\n",
             self.message_slots(),
-            self.declared("TABLES").unwrap_or(0),
+            self.table_slots(),
             self.may_broadcast(),
             self.may_run_long(),
             self.state_bytes,

@@ -18,7 +18,9 @@
 //! | `hand_back` | giving unread messages back to the host |
 //! | `rounds`, `handle` | the parts of a worker's round |
 //! | `alone`, `worker` | the round of a worker with little to do, and that of the whole block |
+//! | `tokens` | the messages with which an optimised kernel is checked |
 //! | `router` | the block that reads host memory |
+//! | `linked_api`, `linked_runtime`, `linked_type` | the parts of a kernel that is linked from objects |
 //! | `types/*` | device code of actor types: text that defines `State`, `init`, `handle` |
 //!
 //! | module | what it holds |
@@ -28,6 +30,7 @@
 //! | [`geometry`] | sizes that are fixed when device code is compiled |
 //! | [`device_type`] | the device side of an actor type |
 //! | [`source`] | one translation unit: files, options, cache key |
+//! | [`linked`] | the units of a kernel that is linked from objects |
 //!
 //! Deliberately absent: the CUDA driver and NVRTC themselves (`ringfleet-gpu`), and any hand-written copy of a shared struct.
 
@@ -35,6 +38,7 @@ pub mod bell;
 pub mod device_type;
 pub mod geometry;
 pub mod layout;
+pub mod linked;
 pub mod source;
 pub mod wide;
 

@@ -77,8 +77,10 @@ pub const SEED_KERNEL: &str = "ringfleet_seed";
 pub const LAYOUT_HASH_SYMBOL: &str = "ringfleet_layout_hash";
 /// A `Params` in the module, which the kernel finds its memory by: written before each launch.
 pub const PARAMS_SYMBOL: &str = "ringfleet_params";
-/// [`Geometry::sizes`] in the module of a portable kernel, and of no other: written before each launch.
+/// [`Geometry::sizes`] in the module of a [linked](crate::linked) kernel, and of no other: written before each launch.
 pub const SIZES_SYMBOL: &str = "ringfleet_sizes";
+/// A u32 in the module: set to 1 for the launch that checks it.
+pub const TRIAL_SYMBOL: &str = "ringfleet_is_trial";
 /// A u32 in the module: dynamic shared memory of a block.
 pub const SHARED_BYTES_SYMBOL: &str = "ringfleet_shared_bytes";
 /// A u64 in the module of a kernel with wide types, and of no other: the size of `Params::wide`.
@@ -98,8 +100,7 @@ const IN_A_HURRY: &str = "-Ofc=max";
 /// Such a build inlines nothing, so its functions can be compiled on several threads.
 const ON_THREADS: &str = "--split-compile=8";
 const NO_HOT_PATH: &str = "-DRF_HOT=0";
-/// The options that a portable kernel lacks. Device code that needs one of them as a constant does not compile there.
-const READ_AT_RUN_TIME: [&str; 4] = ["-DRF_WORKERS=", "-DRF_RING_SLOTS=", "-DRF_SPILL_PAGES=", "-DRF_SAVE_WORDS="];
+pub(crate) const LINE_INFO: &str = "-lineinfo";
 
 /// The files of `device/`, by name.
 pub const FILES: &[(&str, &str)] = &device_files![
@@ -126,6 +127,9 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "jobs.cuh",
     "kernel.cuh",
     "keys.cuh",
+    "linked_api.cuh",
+    "linked_runtime.cuh",
+    "linked_type.cuh",
     "members.cuh",
     "memory.cuh",
     "ops.cuh",
@@ -158,6 +162,7 @@ pub const FILES: &[(&str, &str)] = &device_files![
     "timer_store.cuh",
     "timers.cuh",
     "timing.cuh",
+    "tokens.cuh",
     "transfer.cuh",
     "turing.cuh",
     "wide_api.cuh",
@@ -184,36 +189,16 @@ impl Unit {
     /// # Errors
     /// A size that is out of its range.
     pub fn new(geometry: &Geometry, arch: Arch, variant: Variant, types: &[DeviceType]) -> Result<Self, GeometryError> {
-        geometry.check()?;
-        for ty in types.iter().filter(|ty| ty.has_long_messages() || ty.may_broadcast()) {
-            geometry.check_long(ty.send_slots())?;
-            geometry.check_bulk(slots_for(ty.bulk_in_bytes().max(ty.bulk_out_bytes()) as usize) as u32)?;
-        }
-        let mut headers: Vec<(String, String)> =
-            FILES.iter().map(|(name, text)| ((*name).into(), (*text).into())).collect();
-        headers.push((ABI_HEADER.0.into(), ABI_HEADER.1.into()));
-        headers.push(("stdint.h".into(), STDINT.into()));
-        headers.push(("stddef.h".into(), STDDEF.into()));
-        headers.push(("rf_layout.cuh".into(), layout::c_text()));
-        headers.push(("rf_types.cuh".into(), types_text(types)));
+        check_fit(geometry, types)?;
         let mut main = String::from("#include \"kernel.cuh\"\n");
         if variant.seed {
             main.push_str("#include \"bench_seed.cuh\"\n");
         }
-        Ok(Self { main, headers, options: options(geometry, arch.option(), variant, types) })
-    }
-
-    /// The unit of a portable kernel, which runs on every GPU and in every group of an architecture: see [`Geometry::portable`]. It runs only
-    /// until the device has built its own, so it is not optimised.
-    ///
-    /// # Errors
-    /// A type that does not fit.
-    pub fn portable(arch: Arch, types: &[DeviceType]) -> Result<Self, GeometryError> {
-        let bounds = Geometry::portable((arch.major, arch.minor));
-        let mut unit = Self::new(&bounds, arch, Variant::default(), types)?.in_a_hurry();
-        unit.options.retain(|option| !READ_AT_RUN_TIME.iter().any(|name| option.starts_with(name)));
-        unit.options.push(format!("-DRF_PEERS_CAP={}", bounds.peers()));
-        Ok(unit)
+        Ok(Self {
+            main,
+            headers: headers(types_text(types)),
+            options: options(geometry, arch.option(), variant, &Needs::of(types)),
+        })
     }
 
     /// The unit in which nothing is but these types, each called by a kernel of its own, `handle_INDEX`: what shows whether their text compiles, to
@@ -235,7 +220,7 @@ impl Unit {
                  memcpy(out, &ctx, sizeof(ctx));\n}}"
             );
         }
-        let mut options = options(geometry, arch.virtual_option(), Variant::default(), &[]);
+        let mut options = options(geometry, arch.virtual_option(), Variant::default(), &Needs::of(&[]));
         // Without the option, a context has tables.
         options.retain(|option| !option.starts_with("-DRF_TABLES="));
         options.push(IN_A_HURRY.into());
@@ -279,7 +264,7 @@ impl Unit {
     /// The same for when somebody waits: compiled in a third of the time, to code that runs slower.
     #[must_use]
     pub fn in_a_hurry(mut self) -> Self {
-        self.options.retain(|option| option != "-lineinfo");
+        self.options.retain(|option| option != LINE_INFO);
         self.options.extend([IN_A_HURRY, ON_THREADS].map(String::from));
         self.without_hot_path()
     }
@@ -298,20 +283,68 @@ impl Unit {
     }
 }
 
-fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceType]) -> Vec<String> {
-    // A handling that fails sends a verdict, an event and an escalation: one more than `MAX_SENDS`.
-    let max_sends = types.iter().map(|ty| ty.max_sends).max().unwrap_or(1).max(2);
-    let timer_sends = types.iter().filter(|ty| ty.may_set_timers()).map(|ty| ty.max_sends).max().unwrap_or(0);
-    let combine_slots = if types.iter().any(DeviceType::combines) { combine_slots(geometry) } else { 0 };
+/// Checks that the geometry is possible, and that its queues hold the messages of these types.
+pub(crate) fn check_fit(geometry: &Geometry, types: &[DeviceType]) -> Result<(), GeometryError> {
+    geometry.check()?;
+    for ty in types.iter().filter(|ty| ty.has_long_messages() || ty.may_broadcast()) {
+        geometry.check_long(ty.send_slots())?;
+        geometry.check_bulk(slots_for(ty.bulk_in_bytes().max(ty.bulk_out_bytes()) as usize) as u32)?;
+    }
+    Ok(())
+}
+
+/// All headers, with this text of the types.
+pub(crate) fn headers(types_text: String) -> Vec<(String, String)> {
+    let fixed = FILES.iter().copied().chain([ABI_HEADER, ("stdint.h", STDINT), ("stddef.h", STDDEF)]);
+    let generated = [("rf_layout.cuh".into(), layout::c_text()), ("rf_types.cuh".into(), types_text)];
+    fixed.map(|(name, text)| (name.into(), text.into())).chain(generated).collect()
+}
+
+/// What a kernel needs code and room for, because one of its types does.
+pub(crate) struct Needs {
+    pub(crate) max_sends: u32,
+    pub(crate) timer_sends: u32,
+    pub(crate) combiners: bool,
+    pub(crate) long_messages: bool,
+    pub(crate) long_handlers: bool,
+    pub(crate) broadcasts: bool,
+    pub(crate) tables: bool,
+    /// [`wide::options`].
+    pub(crate) wide: Vec<(&'static str, u32)>,
+}
+
+impl Needs {
+    pub(crate) fn of(types: &[DeviceType]) -> Self {
+        Self {
+            // A handling that fails sends a verdict, an event and an escalation: one more than `MAX_SENDS`.
+            max_sends: types.iter().map(|ty| ty.max_sends).max().unwrap_or(1).max(2),
+            timer_sends: types.iter().filter(|ty| ty.may_set_timers()).map(|ty| ty.max_sends).max().unwrap_or(0),
+            combiners: types.iter().any(DeviceType::combines),
+            long_messages: types.iter().any(DeviceType::has_long_messages),
+            long_handlers: types.iter().any(DeviceType::may_run_long),
+            broadcasts: types.iter().any(DeviceType::may_broadcast),
+            tables: types.iter().any(DeviceType::reads_tables),
+            wide: wide::options(types),
+        }
+    }
+}
+
+/// The options of every unit, the architecture first.
+pub(crate) fn language_options(arch: String) -> Vec<String> {
+    // Types of Rust have integers of 128 bits; no operation may become part of another (kernels/device/ops.cuh says so too).
+    let options = ["-std=c++17", "-default-device", "-device-int128", "-fmad=false"];
+    std::iter::once(arch).chain(options.map(String::from)).collect()
+}
+
+pub(crate) fn options(geometry: &Geometry, arch: String, variant: Variant, needs: &Needs) -> Vec<String> {
+    let combine_slots = if needs.combiners { combine_slots(geometry) } else { 0 };
     // An entry of the combiners' table needs as much shared memory as a message of the batch, and replaces one. Between batches a worker
     // lists its shards in an array of the batch, so that stays as long.
-    let of_wide = wide::options(types);
-    let displaced = combine_slots + if of_wide.is_empty() { 0 } else { wide::DISPLACED_MESSAGES };
+    let displaced = combine_slots + if needs.wide.is_empty() { 0 } else { wide::DISPLACED_MESSAGES };
     let batch = geometry.batch.saturating_sub(displaced).max(geometry.batch.min(SHARDS_PER_WORKER_MAX));
     let g = geometry;
-    let mut options = vec![arch, "-std=c++17".into(), "-default-device".into(), "-lineinfo".into()];
-    // Types of Rust have integers of 128 bits; no operation may become part of another (kernels/device/ops.cuh says so too).
-    options.extend(["-device-int128".into(), "-fmad=false".into()]);
+    let mut options = language_options(arch);
+    options.push(LINE_INFO.into());
     let numbers = [
         ("DEVICES", g.devices),
         ("DEVICES_MAX", DEVICES_MAX),
@@ -328,7 +361,7 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
         ("SPILL_PAGES", g.spill_pages()),
         ("SPILL_TABLE", g.spill_table()),
         ("TIMER_SLOTS", g.timer_slots),
-        ("TIMER_SENDS", timer_sends),
+        ("TIMER_SENDS", needs.timer_sends),
         ("POOL_PAGE_BYTES", POOL_PAGE_BYTES),
         ("DEAD_REASONS", DeadReason::COUNT as u32),
         ("SHARED_BYTES", Geometry { batch: batch + displaced, ..*g }.shared_bytes()),
@@ -336,10 +369,11 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
         ("SETS_MAX", SETS_PER_DEVICE_MAX),
         ("WORKER_SETS_MAX", SETS_PER_WORKER_MAX),
         ("TAG_SLOTS", TAG_SLOTS as u32),
-        ("MAX_SENDS", max_sends),
-        ("LONG_MESSAGES", types.iter().any(DeviceType::has_long_messages).into()),
-        ("BROADCASTS", types.iter().any(DeviceType::may_broadcast).into()),
-        ("TABLES", types.iter().any(DeviceType::reads_tables).into()),
+        ("MAX_SENDS", needs.max_sends),
+        ("LONG_MESSAGES", needs.long_messages.into()),
+        ("LONG_HANDLERS", needs.long_handlers.into()),
+        ("BROADCASTS", needs.broadcasts.into()),
+        ("TABLES", needs.tables.into()),
         ("TABLE_LIST_BYTES", TABLE_LIST_BYTES),
         ("SAVE_WORDS", g.save_words()),
         ("COUNTERS_STRIDE", COUNTERS_STRIDE),
@@ -348,7 +382,7 @@ fn options(geometry: &Geometry, arch: String, variant: Variant, types: &[DeviceT
         ("COUNT", u32::from(variant.count)),
         ("PROFILE", u32::from(variant.profile)),
     ];
-    options.extend(numbers.iter().chain(&of_wide).map(|(name, value)| format!("-DRF_{name}={value}")));
+    options.extend(numbers.iter().chain(&needs.wide).map(|(name, value)| format!("-DRF_{name}={value}")));
     options
 }
 
@@ -373,10 +407,7 @@ fn types_text(types: &[DeviceType]) -> String {
         let _ =
             writeln!(text, "    case {index}: return {};", if ty.is_wide() { "defer_wide(s, j, chain)" } else { &run });
     }
-    text.push_str(
-        "    default:\n        const u32 after = chain ? s.after[j] : NONE16;\n        bury(p, s, me, j, RINGFLEET_DEAD_NOT_RESIDENT, 0);\n        \
-         return after;\n    }\n}\n",
-    );
+    text.push_str("    default: return run_without_type(p, s, me, j, chain, set);\n    }\n}\n");
     text.push_str("RF_FN u32 name_hash_of(u32 type_index) {\n");
     for (index, ty) in types.iter().enumerate() {
         let _ = writeln!(text, "    if (type_index == {index}) return {:#x}u;", fnv1a32(ty.name.as_bytes()));
@@ -455,25 +486,12 @@ mod tests {
             let geometry = Geometry::for_multiprocessors(132).fit_shared_memory(kib << 10).expect("it fits");
             let sizes = |combiners: &[_]| {
                 let types = [shipped().remove(0).with_combiners(combiners)];
-                let options = options(&geometry, String::new(), Variant::default(), &types);
+                let options = options(&geometry, String::new(), Variant::default(), &Needs::of(&types));
                 ["-DRF_BATCH=", "-DRF_COMBINE_SLOTS=", "-DRF_SHARED_BYTES="]
                     .map(|name| options.iter().find_map(|option| option.strip_prefix(name)?.parse::<u32>().ok()))
             };
             assert_eq!(sizes(&[]), [batch, 0, geometry.shared_bytes()].map(Some));
             assert_eq!(sizes(&[(1, combiner)]), [batch - slots, slots, geometry.shared_bytes()].map(Some));
-        }
-    }
-
-    /// A new option that depends on the GPU has to become a field of `Sizes`.
-    #[test]
-    fn a_portable_kernel_has_no_option_that_the_memory_of_a_device_could_contradict() {
-        let portable = Unit::portable(Arch { major: 9, minor: 0 }, &shipped()).expect("possible").options;
-        let own = ["-DRF_DEVICES=", "-DRF_PEERS_CAP=", "-DRF_BATCH=", "-DRF_BUCKETS=", "-DRF_SHARED_BYTES="];
-        for geometry in [Geometry::for_group(4, 1), Geometry::for_group(114, 2), Geometry::for_group(132, 8)] {
-            let exact = unit(geometry).in_a_hurry().options;
-            for option in portable.iter().filter(|option| !exact.contains(option)) {
-                assert!(own.iter().any(|name| option.starts_with(name)), "{option} for {geometry:?}");
-            }
         }
     }
 

@@ -31,7 +31,7 @@ use ringfleet_actor::TypeRegistry;
 use ringfleet_env::{Env, Instant, TaskHandle};
 use ringfleet_gpu::cuda::capabilities::Capabilities;
 use ringfleet_gpu::cuda::safe_mode::{self, Setting};
-use ringfleet_gpu::cuda::start::StartKernel;
+use ringfleet_gpu::cuda::start::{LINK_FAILURE_VARIABLE, StartKernel};
 use ringfleet_gpu::process::backoff::{PAUSE_MAX, Verdict};
 use ringfleet_gpu::process::supervision::{SafeMode, Supervision};
 use ringfleet_gpu::process::{
@@ -347,12 +347,15 @@ impl Devices {
         self.supervision.entry(name.to_owned()).or_insert_with(|| Supervision::new(Setting::Off))
     }
 
-    /// These processes as they are to be started now: those in safe mode are told so.
+    /// These processes as they are to be started now: those in safe mode, or whose linking has failed, are told so.
     pub(crate) fn in_their_modes(&self, processes: &[Process]) -> Vec<Process> {
         let mut processes = processes.to_vec();
         for Process { name, launch, .. } in &mut processes {
             if self.supervision.get(name).and_then(Supervision::safe_mode).is_some() {
                 launch.env.push((safe_mode::VARIABLE.into(), "on".into()));
+            }
+            if let Some(why) = self.supervision.get(name).and_then(Supervision::link_failure) {
+                launch.env.push((LINK_FAILURE_VARIABLE.into(), why.into()));
             }
         }
         processes

@@ -195,11 +195,14 @@ fn agent(page: &Page, snapshot: &Snapshot) -> Result<()> {
     )?;
     let hurried = page.gauge(
         "ringfleet_device_code_hurried",
-        "1 while the device runs a fast-compile kernel and the optimised one is being built",
+        "1 while the device runs a linked or fast-compile kernel that an optimised one will replace",
         &["device"],
     )?;
+    let help = "1 if linking has failed, so that the device builds whole kernels";
+    let link_fallback = page.gauge("ringfleet_device_code_link_fallback", help, &["device"])?;
     for (place, change) in &snapshot.code_changes_total() {
         hurried.with_label_values(&[place.to_string()]).set(change.hurried.into());
+        link_fallback.with_label_values(&[place.to_string()]).set(change.link_fallback.into());
         changes.with_label_values(&[place.to_string()]).inc_by(change.count);
         standstill.with_label_values(&[place.to_string()]).inc_by(change.standstill_ns);
         standstill_seconds.with_label_values(&[place.to_string()]).inc_by(change.standstill_ns as f64 / 1e9);
@@ -479,7 +482,8 @@ mod tests {
 
     #[test]
     fn changes_of_code_go_on_counting_in_the_next_incarnation() {
-        let changes = |count, standstill_ns| CodeChanges { count, standstill_ns, hurried: count == 1 };
+        let changes =
+            |count, standstill_ns| CodeChanges { count, standstill_ns, hurried: count == 1, link_fallback: count == 0 };
         let before = [(0, changes(2, 3_000_000)), (1, changes(9, 9))].into();
         let mut snapshot = Snapshot { code_changes: before, ..Snapshot::default() };
         snapshot.bury_changes();
@@ -490,6 +494,8 @@ mod tests {
             "ringfleet_device_code_changes_total{device=\"2\"} 0",
             "ringfleet_device_code_hurried{device=\"0\"} 1",
             "ringfleet_device_code_hurried{device=\"2\"} 0",
+            "ringfleet_device_code_link_fallback{device=\"0\"} 0",
+            "ringfleet_device_code_link_fallback{device=\"2\"} 1",
             "ringfleet_device_code_standstill_ns_total{device=\"0\"} 3000500",
         ] {
             assert!(page.lines().any(|shown| shown == line), "{line}\n{page}");

@@ -4,7 +4,6 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use clap::Args;
-use ringfleet_actor::TypeRegistry;
 use ringfleet_actors::counter::{Count, Counter, Read};
 use ringfleet_actors::echo::{Echo, Ping, Pong};
 use ringfleet_actors::hop::{Hop, Hops, HopsAsked};
@@ -17,7 +16,6 @@ use ringfleet_env::Env;
 use ringfleet_gpu::cuda::look::look;
 use ringfleet_gpu::cuda::prebuilt;
 use ringfleet_gpu::cuda::start::Source;
-use ringfleet_gpu::cuda::types::runnable;
 use ringfleet_local::cluster::{Host, LocalConfig};
 use ringfleet_proto::control::ActorSet;
 use serde::Serialize;
@@ -93,9 +91,8 @@ async fn measure(app: &App, devices: &str, rows: &mut Vec<Row>) -> CtlResult {
     rows.push(start(&app.env, case("cold", Some(Source::Built))).await?);
     rows.push(start(&app.env, case("cached", Some(Source::Cached))).await?);
     std::fs::create_dir(&kernels).map_err(failed)?;
-    let types = runnable(TypeRegistry::new(app.types.iter().copied()).map_err(failed)?.iter());
     for gpu in look().gpus.iter().filter(|gpu| gpus.contains(&gpu.ordinal)) {
-        prebuilt::build(&kernels, gpu.capability, &types).map_err(failed)?;
+        prebuilt::build(&kernels, gpu.capability).map_err(failed)?;
     }
     rows.push(start(&app.env, Case { cache: &other_cache, ..case("prebuilt", Some(Source::Prebuilt)) }).await?);
     Ok(())

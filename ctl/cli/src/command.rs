@@ -130,7 +130,7 @@ pub(crate) enum Command {
     Check(cmd::check::CheckArgs),
     /// Write the CUDA source of actor types to files.
     Codegen(cmd::codegen::CodegenArgs),
-    /// Build the kernels that GPUs start with, so that nodes never wait for the compiler.
+    /// Build the runtime that GPUs link actor types to, so that no start waits for it.
     Compile(cmd::compile::CompileArgs),
     /// Put, list, roll back and delete shared tables and models.
     #[command(subcommand)]

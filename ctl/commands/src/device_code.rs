@@ -108,6 +108,10 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
+    pub(crate) fn of(types: Vec<String>) -> Self {
+        Self { types, arch: Vec::new() }
+    }
+
     pub(crate) fn targets(&self) -> Vec<Target> {
         let mut targets = self.arch.clone();
         targets.sort();

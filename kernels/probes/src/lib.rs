@@ -12,7 +12,7 @@ pub mod wide;
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::{AnyBehaviour, TypeDescriptor};
 
-/// The type that every start kernel carries for the start check.
+/// The type that every linked or fast-compile kernel carries for its check.
 pub const START_TYPE: &TypeDescriptor = <relay::Relay as AnyBehaviour>::TYPE_DESCRIPTOR;
 
 /// All types, [`START_TYPE`] first.

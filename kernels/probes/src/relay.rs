@@ -1,4 +1,4 @@
-//! Short messages only. [`Relay`] is in every start kernel, so it must not use anything that adds code for all types of a kernel:
+//! Short messages only. [`Relay`] is in every fast-compile kernel, so it must not use anything that adds code for all types of a kernel:
 //! no timer, long message, broadcast or table, no send with a combiner, and at most two sends.
 
 use ringfleet_actor::prelude::*;

@@ -4,29 +4,60 @@
 //! one with the only type in use. So the final kernel has the types of the deployed sets and no others. It is optimised on a thread while
 //! a slower kernel runs, and the two change places between two batches ([`super::engine::CudaEngine::poll_code`]).
 //!
-//! The slower kernel is the one that the device [started](crate::start) with, which has most lane types. A set of a type that the final
-//! kernel lacks brings it back, so nothing waits for the compiler.
+//! The slower kernel is what the shards of a new type wait for. It is [linked](crate::linking), so only the handlers of that type are compiled.
+//! With a wide type, or if linking is off or has failed, it is a fast-compile build of the whole kernel.
 //!
-//! Without such a kernel, or if a type that it lacks is in use, the shards of a new type wait for a fast-compile build. Types that come together
-//! are built together. If that fails, each is built alone with those that run, so that one whose code cannot be made takes no other with it.
+//! Types that come together are built together. If that fails, each is built alone with those that run, so that one whose code cannot be made
+//! takes no other with it.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use ringfleet_kernels::{DeviceType, Geometry, Variant};
+use ringfleet_kernels::{DeviceType, Geometry};
 
-use super::compile::{Compiling, compile_cached, compiled_before};
+use super::compile::{Cancel, Compiling, outcome};
 use super::driver::Gpu;
 use super::error::CudaError;
-use super::kernel::unit_of;
-use super::start;
+use super::linking::Runtime;
+
+mod build;
+
+use build::{Build, Goal};
+pub(crate) use build::{Made, Tier};
 
 /// How long further types may join a build that shards wait for.
 const COLLECT_NS: u64 = 50_000_000;
-/// The same for an optimised build, which nobody waits for: the sets of one manifest come one after another.
-const SETTLE_NS: u64 = 300_000_000;
+/// How long the types that run must stay the same before they are optimised: edits, and the sets of one manifest, come one after another.
+const QUIET_NS: u64 = 2_000_000_000;
+
+/// Whether a device links its kernels.
+#[derive(Debug)]
+pub(crate) enum Linking {
+    On(Runtime),
+    Off,
+    /// It was to, and builds them whole instead.
+    Failed,
+}
+
+impl Linking {
+    /// Gives it up, with a warning.
+    pub(crate) fn failed(why: &dyn std::fmt::Display, warn: fn(String)) -> Self {
+        warn(format!("linking has failed, so this GPU builds whole kernels from now on: {why}"));
+        Self::Failed
+    }
+}
+
+/// How a device builds its kernels.
+#[derive(Debug)]
+pub(crate) struct Policy {
+    pub(crate) linking: Linking,
+    /// Not in safe mode.
+    pub(crate) optimises: bool,
+    pub(crate) cache: PathBuf,
+    pub(crate) warn: fn(String),
+}
 
 /// Code that is being made.
 #[derive(Debug)]
@@ -34,18 +65,8 @@ struct Making {
     types: Vec<u16>,
     /// It replaces slower code of these types: nobody waits for it.
     improves: bool,
+    cancel: Cancel,
     thread: JoinHandle<Result<Made, CudaError>>,
-}
-
-/// Code that is ready.
-#[derive(Debug)]
-pub(crate) struct Made {
-    /// Its types, in its order.
-    pub(crate) types: Vec<u16>,
-    /// For the driver.
-    pub(crate) cubin: Arc<[u8]>,
-    /// Whether it was compiled in a hurry.
-    pub(crate) hurried: bool,
 }
 
 /// Why there is no code.
@@ -67,60 +88,40 @@ pub(crate) struct Place<'a> {
 #[derive(Debug)]
 pub(crate) struct Code {
     types: Vec<DeviceType>,
-    /// How many of them are linked. The others are uploaded.
-    linked: u16,
     loaded: Vec<u16>,
-    /// The cubin that the device started with.
-    of_lane_types: Option<Arc<[u8]>>,
+    policy: Policy,
     broken: BTreeSet<u16>,
     /// Those that are made alone, because making them with others has failed.
     alone: BTreeSet<u16>,
     making: Option<Making>,
-    /// What is loaded was compiled in a hurry.
+    /// What is loaded is to be optimised.
     hurried: bool,
     /// The types whose optimised build has failed. It is not tried again.
     unimproved: Option<Vec<u16>>,
-    /// Since when a build is called for that has not begun.
+    /// Since when shards wait for a build that has not begun.
     called_ns: Option<u64>,
-    /// An improvement that was not waited for. What it makes is found in the cache; the next one begins when it has ended.
-    left: Option<JoinHandle<Result<Made, CudaError>>>,
-    cache: PathBuf,
+    /// The types that are to be optimised, and since when they have been these.
+    quiet: Option<(Vec<u16>, u64)>,
+    /// Cancelled builds. One without a child process cannot be ended, and the next improvement waits for it.
+    cancelled: Vec<JoinHandle<Result<Made, CudaError>>>,
 }
 
 impl Code {
-    /// A kernel with the first `loaded` of these types.
-    pub(crate) fn new(types: &[DeviceType], loaded: usize, cache: PathBuf) -> Self {
+    /// An optimised kernel with the first `loaded` of these types.
+    pub(crate) fn new(types: &[DeviceType], loaded: usize, policy: Policy) -> Self {
         Self {
             types: types.to_vec(),
-            linked: types.len() as u16,
             loaded: (0..loaded as u16).collect(),
-            of_lane_types: None,
+            policy,
             broken: BTreeSet::new(),
             alone: BTreeSet::new(),
             making: None,
             hurried: false,
             unimproved: None,
             called_ns: None,
-            left: None,
-            cache,
+            quiet: None,
+            cancelled: Vec::new(),
         }
-    }
-
-    /// The kernel of a [`crate::start::Start`].
-    pub(crate) fn started(types: &[DeviceType], of_lane_types: Option<Arc<[u8]>>, cache: PathBuf) -> Self {
-        let hurried = of_lane_types.is_some();
-        let code = Self::new(types, 0, cache);
-        Self { of_lane_types, hurried, loaded: if hurried { code.lane_types() } else { Vec::new() }, ..code }
-    }
-
-    fn lane_types(&self) -> Vec<u16> {
-        (0..self.linked).filter(|ty| start::takes(&self.types[usize::from(*ty)])).collect()
-    }
-
-    /// The start kernel, if it has all of these types.
-    fn start_kernel_with(&self, types: &[u16]) -> Option<Arc<[u8]>> {
-        let is_in_it = |ty: &u16| *ty < self.linked && start::takes(&self.types[usize::from(*ty)]);
-        self.of_lane_types.clone().filter(|_| types.iter().all(is_in_it))
     }
 
     /// Gives an uploaded type the next number.
@@ -128,9 +129,20 @@ impl Code {
         self.types.push(ty);
     }
 
-    /// Frees the text of a type that no later build will have.
+    /// Frees the text of a type that no later build will have, and ends a build that has it.
     pub(crate) fn forget(&mut self, ty: u16) {
         self.types[usize::from(ty)].text = String::new();
+        self.cancel_if(|making| making.types.contains(&ty));
+    }
+
+    /// Whether the device was to link its kernels, and builds them whole instead.
+    pub(crate) fn has_linking_failed(&self) -> bool {
+        matches!(self.policy.linking, Linking::Failed)
+    }
+
+    /// Whether the loaded code is to be optimised.
+    pub(crate) fn is_hurried(&self) -> bool {
+        self.hurried
     }
 
     /// The types that the kernel has, in its order.
@@ -147,22 +159,25 @@ impl Code {
         if self.loaded.contains(&ty) || self.is_awaited() {
             return true;
         }
-        let types = self.together(ty, in_use, running);
-        if self.start_kernel_with(&types).is_some() || self.is_due(place.now_ns, COLLECT_NS) {
-            // Nobody waits for an improvement when there is something to wait for.
-            self.left = self.making.take().map(|making| making.thread).or(self.left.take());
-            self.make(types, false, place);
+        if self.is_due(place.now_ns) {
+            // Whatever is being optimised lacks this type.
+            self.cancel_if(|_| true);
+            self.make(self.together(ty, in_use, running), false, place);
         }
         true
     }
 
-    /// Optimises the types that run, if the loaded code is not optimised. Returns whether faster code is being made, or will be.
+    /// Optimises the types that run, if the loaded code is not optimised. Only while no shard waits for code. Returns whether faster code is
+    /// being made, or will be.
     pub(crate) fn improve(&mut self, running: impl FnOnce() -> BTreeSet<u16>, place: &Place<'_>) -> bool {
-        let Some(types) = self.improvement(running) else {
-            self.called_ns = None;
+        self.called_ns = None;
+        let improvement = self.improvement(running);
+        self.cancel_if(|making| making.improves && Some(&making.types) != improvement.as_ref());
+        let Some(types) = improvement else {
+            self.quiet = None;
             return false;
         };
-        if self.is_idle() && self.is_due(place.now_ns, SETTLE_NS) {
+        if self.is_quiet(&types, place.now_ns) && self.is_idle() {
             self.make(types, true, place);
         }
         true
@@ -175,39 +190,55 @@ impl Code {
     }
 
     fn is_idle(&self) -> bool {
-        self.making.is_none() && self.left.as_ref().is_none_or(JoinHandle::is_finished)
+        self.making.is_none() && self.cancelled.iter().all(JoinHandle::is_finished)
     }
 
-    /// Whether a build has been called for long enough.
-    fn is_due(&mut self, now_ns: u64, delay_ns: u64) -> bool {
-        now_ns.saturating_sub(*self.called_ns.get_or_insert(now_ns)) >= delay_ns
+    /// Whether shards have waited for a build for long enough.
+    fn is_due(&mut self, now_ns: u64) -> bool {
+        now_ns.saturating_sub(*self.called_ns.get_or_insert(now_ns)) >= COLLECT_NS
+    }
+
+    /// Whether these have been the types to optimise for long enough.
+    fn is_quiet(&mut self, types: &[u16], now_ns: u64) -> bool {
+        self.quiet.take_if(|(before, _)| before != types);
+        let (_, since_ns) = self.quiet.get_or_insert_with(|| (types.to_vec(), now_ns));
+        now_ns.saturating_sub(*since_ns) >= QUIET_NS
+    }
+
+    fn cancel_if(&mut self, is_superseded: impl FnOnce(&mut Making) -> bool) {
+        if let Some(making) = self.making.take_if(is_superseded) {
+            making.cancel.cancel();
+            self.cancelled.retain(|thread| !thread.is_finished());
+            self.cancelled.push(making.thread);
+        }
     }
 
     fn make(&mut self, types: Vec<u16>, improves: bool, place: &Place<'_>) {
-        let code: Vec<DeviceType> = types.iter().map(|ty| self.types[usize::from(*ty)].clone()).collect();
-        let (gpu, geometry, cache) = (place.gpu.clone(), *place.geometry, self.cache.clone());
-        let (chosen, lanes, of_lane_types) = (types.clone(), self.lane_types(), self.start_kernel_with(&types));
-        let compiling = Compiling::begin();
-        let make = move || {
-            let _compiling = compiling;
-            let unit = unit_of(&gpu, &geometry, Variant::default(), &code)?;
-            let optimised =
-                if improves { Some(compile_cached(&unit, &cache)?) } else { compiled_before(&unit, &cache)? };
-            Ok(match (optimised, of_lane_types) {
-                (Some(cubin), _) => Made { types: chosen, cubin: cubin.into(), hurried: false },
-                (None, Some(cubin)) => Made { types: lanes, cubin, hurried: true },
-                (None, None) => {
-                    Made { types: chosen, cubin: compile_cached(&unit.in_a_hurry(), &cache)?.into(), hurried: true }
-                }
-            })
+        let Policy { linking, optimises, cache, .. } = &self.policy;
+        let takes_optimised = *optimises && self.unimproved.as_ref() != Some(&types);
+        let runtime = if let Linking::On(runtime) = linking { Some(runtime.clone()) } else { None };
+        let (compiling, cancel) = (Compiling::begin(), Cancel::default());
+        let build = Build {
+            code: types.iter().map(|ty| self.types[usize::from(*ty)].clone()).collect(),
+            types: types.clone(),
+            goal: if improves { Goal::Fastest } else { Goal::Soonest { takes_optimised, runtime } },
+            gpu: place.gpu.clone(),
+            geometry: *place.geometry,
+            cache: cache.clone(),
+            cancel: cancel.clone(),
         };
-        self.called_ns = None;
-        self.making = Some(Making { types, improves, thread: std::thread::spawn(make) });
+        let thread = std::thread::spawn(move || {
+            let _compiling = compiling;
+            build.run()
+        });
+        (self.called_ns, self.quiet) = (None, None);
+        self.making = Some(Making { types, improves, cancel, thread });
     }
 
-    /// Waits until nothing is being compiled, and discards the result.
-    pub(crate) fn await_threads(&mut self) {
-        for thread in self.making.take().map(|making| making.thread).into_iter().chain(self.left.take()) {
+    /// Ends all builds, and waits until nothing is being compiled.
+    pub(crate) fn end_builds(&mut self) {
+        self.cancel_if(|_| true);
+        for thread in self.cancelled.drain(..) {
             let _ = thread.join();
         }
     }
@@ -232,25 +263,36 @@ impl Code {
         if !self.making.as_ref()?.thread.is_finished() {
             return None;
         }
-        let Making { types, improves, thread } = self.making.take()?;
-        let error = match thread.join() {
-            Ok(Ok(made)) => return Some(Ok(made)),
-            Ok(Err(error)) => error,
-            Err(_) => CudaError::Compile { log: "the compiler thread panicked".into() },
+        let Making { types, improves, thread, .. } = self.making.take()?;
+        let error = match outcome(thread.join()) {
+            Ok(made) => {
+                if let Some(error) = &made.link_error {
+                    self.policy.linking = Linking::failed(error, self.policy.warn);
+                }
+                return Some(Ok(made));
+            }
+            Err(error) => error,
         };
         let given_up = self.fail(&types);
         Some(Err(NotMade { error: (improves || !given_up.is_empty()).then_some(error), given_up }))
     }
 
+    /// A kernel did not load, or failed its check. If its types can be built in another way, they will be. Gives what is given up.
+    pub(crate) fn refuse(&mut self, types: &[u16], tier: Tier, error: &CudaError) -> Vec<u16> {
+        match tier {
+            Tier::Optimised => self.unimproved = Some(types.to_vec()),
+            Tier::Linked => self.policy.linking = Linking::failed(error, self.policy.warn),
+            Tier::Unoptimised => return self.fail(types),
+        }
+        Vec::new()
+    }
+
     /// There is no code of these types together. One that the kernel does not have is given up; several are tried one by one. Gives what is
     /// given up.
-    pub(crate) fn fail(&mut self, types: &[u16]) -> Vec<u16> {
+    fn fail(&mut self, types: &[u16]) -> Vec<u16> {
         let new: Vec<u16> = types.iter().copied().filter(|ty| !self.loaded.contains(ty)).collect();
         if new.is_empty() {
             self.unimproved = Some(types.to_vec());
-        } else if types == self.lane_types() && self.of_lane_types.take().is_some() {
-            // The start kernel did not load again, which is no type's fault.
-            return Vec::new();
         }
         if let [one] = new[..] {
             self.alone.remove(&one);
@@ -261,11 +303,11 @@ impl Code {
         Vec::new()
     }
 
-    /// The kernel has these types now, compiled in a hurry or not.
-    pub(crate) fn set_loaded(&mut self, types: Vec<u16>, hurried: bool) {
+    /// The kernel has these types now.
+    pub(crate) fn set_loaded(&mut self, types: Vec<u16>, tier: Tier) {
         self.alone.retain(|ty| !types.contains(ty));
         self.loaded = types;
-        self.hurried = hurried;
+        self.hurried = tier != Tier::Optimised && self.policy.optimises;
     }
 
     /// Their names.
@@ -276,11 +318,19 @@ impl Code {
 
 #[cfg(test)]
 mod tests {
+    use ringfleet_kernels::Arch;
+
     use super::*;
+
+    fn code(loaded: usize) -> Code {
+        let runtime = Runtime { arch: Arch { major: 9, minor: 0 }, object: Arc::from([]) };
+        let policy = Policy { linking: Linking::On(runtime), optimises: true, cache: PathBuf::new(), warn: drop };
+        Code::new(&ringfleet_kernels::shipped(), loaded, policy)
+    }
 
     #[test]
     fn one_type_whose_code_cannot_be_made_takes_no_other_with_it() {
-        let mut code = Code::new(&ringfleet_kernels::shipped(), 1, PathBuf::new());
+        let mut code = code(1);
         let (running, in_use) = (BTreeSet::from([0]), BTreeSet::from([0, 1, 2]));
         assert_eq!(code.together(1, &in_use, &running), [0, 1, 2], "what comes together is made together");
         assert!(code.fail(&[0, 1, 2]).is_empty());
@@ -288,65 +338,55 @@ mod tests {
         assert_eq!(code.together(2, &in_use, &running), [0, 2]);
         assert_eq!(code.fail(&[0, 1]), [1]);
         assert!(code.broken.contains(&1) && !code.broken.contains(&2));
-        code.set_loaded(vec![0, 2], false);
+        code.set_loaded(vec![0, 2], Tier::Optimised);
         assert_eq!(code.together(3, &BTreeSet::from([0, 1, 2, 3]), &BTreeSet::from([0, 2])), [0, 2, 3]);
         assert!(code.alone.is_empty());
     }
 
-    fn started() -> Code {
-        Code::started(&ringfleet_kernels::shipped(), Some(Arc::from([])), PathBuf::new())
+    fn improvement(code: &Code, running: &[u16]) -> Option<Vec<u16>> {
+        code.improvement(|| running.iter().copied().collect())
     }
 
     #[test]
     fn only_the_types_that_run_are_optimised_and_a_failure_is_not_repeated() {
-        let mut code = started();
-        let improvement = |code: &Code, running: &[u16]| code.improvement(|| running.iter().copied().collect());
-        assert_eq!(code.loaded().len(), code.types.len());
+        let mut code = code(0);
+        code.set_loaded(vec![0, 1, 2], Tier::Linked);
         assert_eq!((improvement(&code, &[]), improvement(&code, &[2, 1])), (None, Some(vec![1, 2])));
         assert!(code.fail(&[1, 2]).is_empty(), "their slower code runs on");
         assert_eq!((improvement(&code, &[1, 2]), improvement(&code, &[1])), (None, Some(vec![1])));
-        code.set_loaded(vec![1], false);
+        code.set_loaded(vec![1], Tier::Optimised);
         assert_eq!(improvement(&code, &[1]), None);
     }
 
     #[test]
-    fn a_start_kernel_that_does_not_load_again_is_dropped_and_no_type_with_it() {
-        let mut code = started();
-        let all = code.loaded().to_vec();
-        code.set_loaded(all[1..].to_vec(), false);
-        assert!(code.fail(&all).is_empty() && code.of_lane_types.is_none() && code.broken.is_empty());
+    fn safe_mode_optimises_nothing() {
+        let mut code = code(0);
+        code.policy.optimises = false;
+        code.set_loaded(vec![1], Tier::Unoptimised);
+        assert_eq!((improvement(&code, &[1]), code.is_hurried()), (None, false));
     }
 
     #[test]
-    fn the_start_kernel_has_no_wide_type_and_is_not_brought_back_for_one() {
-        let mut types = ringfleet_kernels::shipped();
-        types[1].text.push_str("static constexpr u32 WIDTH = WIDTH_BLOCK;");
-        let code = Code::started(&types, Some(Arc::from([])), PathBuf::new());
-        assert_eq!(code.loaded(), [0, 2]);
-        assert!(code.start_kernel_with(&[2]).is_some() && code.start_kernel_with(&[1, 2]).is_none());
+    fn a_type_is_given_up_only_when_its_last_kind_of_kernel_is_refused() {
+        let (mut code, error) = (code(0), CudaError::Check(String::new()));
+        assert!(code.refuse(&[1], Tier::Optimised, &error).is_empty() && !code.has_linking_failed());
+        assert!(code.refuse(&[1], Tier::Linked, &error).is_empty() && code.has_linking_failed());
+        assert_eq!(code.refuse(&[1], Tier::Unoptimised, &error), [1]);
     }
 
     #[test]
-    fn the_start_kernel_has_no_type_whose_sends_take_over_4_kib() {
-        for (max_sends, slots, is_in_it) in [(32, 1, true), (33, 1, false), (16, 5, true), (17, 5, false)] {
-            let mut types = ringfleet_kernels::shipped();
-            types[1].max_sends = max_sends;
-            types[1].text.push_str(&format!("static constexpr u32 MESSAGE_SLOTS = {slots};"));
-            let code = Code::started(&types, Some(Arc::from([])), PathBuf::new());
-            let found = (code.loaded().contains(&1), code.start_kernel_with(&[1, 2]).is_some());
-            assert_eq!(found, (is_in_it, is_in_it), "{max_sends} sends of {slots} slots");
-        }
-    }
-
-    #[test]
-    fn no_improvement_runs_beside_one_that_was_left() {
-        let mut code = started();
+    fn a_build_with_a_forgotten_type_is_cancelled_and_no_improvement_runs_beside_it() {
+        let (mut code, cancel) = (code(0), Cancel::default());
         let (end, ended) = std::sync::mpsc::channel::<()>();
-        code.left = Some(std::thread::spawn(move || {
+        let thread = std::thread::spawn(move || {
             let _ = ended.recv();
             Err(CudaError::Compile { log: String::new() })
-        }));
-        assert!(!code.is_idle());
+        });
+        code.making = Some(Making { types: vec![1], improves: false, cancel: cancel.clone(), thread });
+        code.forget(2);
+        assert!(code.is_awaited() && !cancel.is_cancelled());
+        code.forget(1);
+        assert!(!code.is_awaited() && cancel.is_cancelled() && !code.is_idle());
         drop(end);
         while !code.is_idle() {
             std::thread::yield_now();
@@ -354,8 +394,10 @@ mod tests {
     }
 
     #[test]
-    fn the_delay_of_a_build_counts_from_the_first_call_for_it() {
-        let mut code = started();
-        assert_eq!([100, 149, 150].map(|now_ns| code.is_due(now_ns, 50)), [false, false, true]);
+    fn shards_wait_from_the_first_call_and_an_improvement_from_the_last_change() {
+        let mut code = code(0);
+        assert_eq!([0, COLLECT_NS - 1, COLLECT_NS].map(|ns| code.is_due(100 + ns)), [false, false, true]);
+        let calls = [(1, 0), (2, QUIET_NS - 1), (2, 2 * QUIET_NS - 2), (2, 2 * QUIET_NS - 1)];
+        assert_eq!(calls.map(|(ty, now_ns)| code.is_quiet(&[ty], now_ns)), [false, false, false, true]);
     }
 }

@@ -5,7 +5,8 @@ use std::ffi::CString;
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::ptr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ringfleet_abi::hash::fnv1a64;
@@ -17,9 +18,11 @@ use super::sys;
 use super::toolkit::check_compiles as check_version;
 
 mod child;
+mod eviction;
+pub(crate) mod linker;
 mod resources;
 
-pub(crate) use child::limit;
+pub(crate) use child::{limit, link};
 pub use resources::Resources;
 
 static COMPILING: AtomicUsize = AtomicUsize::new(0);
@@ -39,6 +42,25 @@ impl Drop for Compiling {
     fn drop(&mut self) {
         COMPILING.fetch_sub(1, Ordering::SeqCst);
     }
+}
+
+/// Ends a build whose result nobody needs any more. Its compiler is killed, and it fails.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Cancel(Arc<AtomicBool>);
+
+impl Cancel {
+    pub(crate) fn cancel(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// The result of a thread that has compiled.
+pub(crate) fn outcome<T>(joined: std::thread::Result<Result<T, CudaError>>) -> Result<T, CudaError> {
+    joined.unwrap_or_else(|_| Err(CudaError::Compile { log: "the compiler thread panicked".into() }))
 }
 
 /// Whether a thread compiles in the background. The process must not run its exit handlers then: they destroy NVRTC's globals under that thread.
@@ -93,8 +115,7 @@ pub fn compile_to_ptx(unit: &Unit) -> Result<String, CudaError> {
 /// Those of [`compile`].
 pub fn measure(unit: &Unit) -> Result<Resources, CudaError> {
     let mut unit = unit.clone();
-    // A result from NVRTC's own cache would have no report.
-    unit.options.extend(["--ptxas-options=-v", "--no-cache"].map(String::from));
+    unit.options.push("--ptxas-options=-v".into());
     compile_to(&unit, resources_of)
 }
 
@@ -107,7 +128,8 @@ fn compile_to<T>(unit: &Unit, take: Take<T>) -> Result<T, CudaError> {
     let main = c_strings([unit.main.as_str(), MAIN_NAME].into_iter())?;
     let texts = c_strings(unit.headers.iter().map(|(_, text)| text.as_str()))?;
     let names = c_strings(unit.headers.iter().map(|(name, _)| name.as_str()))?;
-    let options = c_strings(unit.options.iter().map(String::as_str))?;
+    // For its own cache NVRTC would call `cuInit`, in every child process. Its results also lack the report of ptxas.
+    let options = c_strings(unit.options.iter().map(String::as_str).chain(["--no-cache"]))?;
     let pointers = |strings: &[CString]| strings.iter().map(|text| text.as_ptr()).collect::<Vec<_>>();
     let (texts, names, options) = (pointers(&texts), pointers(&names), pointers(&options));
     // SAFETY: all strings live until the end of the function; the buffers have the sizes that NVRTC asks for; the program is
@@ -200,7 +222,7 @@ pub(crate) fn unsealed(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
 }
 
 fn kept(file: &Path) -> Option<Vec<u8>> {
-    std::fs::read(file).ok().and_then(unsealed)
+    std::fs::read(file).ok().and_then(unsealed).inspect(|_| eviction::touch(file))
 }
 
 /// Writes beside the file and renames, so that nobody reads half of it.
@@ -226,7 +248,7 @@ struct Turn {
 
 impl Turn {
     /// Takes the turn, or waits until its holder is done. `None` then, and where there are no locks.
-    fn take_or_wait(file: &Path) -> Option<Self> {
+    fn take_or_wait(file: &Path, cancel: &Cancel) -> Option<Self> {
         let path = file.with_extension("lock");
         let lock = File::create(&path).ok()?;
         if !matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
@@ -234,7 +256,7 @@ impl Turn {
         }
         for _ in 0..TURN_LOOKS_MAX {
             std::thread::park_timeout(TURN_LOOK);
-            if lock.try_lock_shared().is_ok() {
+            if cancel.is_cancelled() || lock.try_lock_shared().is_ok() {
                 break;
             }
         }
@@ -250,17 +272,18 @@ impl Drop for Turn {
 
 /// What `file` holds, or what `make` makes, kept there for the next time. A file that is damaged is made anew. A folder that cannot be
 /// read or written costs time, nothing else.
-fn cached<E>(file: &Path, make: impl FnOnce() -> Result<Vec<u8>, E>) -> Result<Vec<u8>, E> {
+fn cached<E>(file: &Path, cancel: &Cancel, make: impl FnOnce() -> Result<Vec<u8>, E>) -> Result<Vec<u8>, E> {
     if let Some(cubin) = kept(file) {
         return Ok(cubin);
     }
     let _ = std::fs::create_dir_all(file.parent().unwrap_or(Path::new(".")));
-    let _turn = Turn::take_or_wait(file);
+    let _turn = Turn::take_or_wait(file, cancel);
     if let Some(cubin) = kept(file) {
         return Ok(cubin);
     }
     let cubin = make()?;
     let _ = write_sealed(file, &cubin);
+    eviction::evict(file, eviction::CACHE_BYTES_MAX);
     Ok(cubin)
 }
 
@@ -269,7 +292,12 @@ fn cached<E>(file: &Path, make: impl FnOnce() -> Result<Vec<u8>, E>) -> Result<V
 /// # Errors
 /// Those of [`compile`], also for a compiler that crashes or misses its deadline.
 pub fn compile_cached(unit: &Unit, folder: &Path) -> Result<Vec<u8>, CudaError> {
-    cached(&folder.join(file_name(unit, nvrtc_version()?)), || child::compile(unit))
+    compile_cached_until(unit, folder, &Cancel::default())
+}
+
+/// The same for a build that may be cancelled.
+pub(crate) fn compile_cached_until(unit: &Unit, folder: &Path, cancel: &Cancel) -> Result<Vec<u8>, CudaError> {
+    cached(&folder.join(file_name(unit, nvrtc_version()?)), cancel, || child::compile(unit, cancel))
 }
 
 /// The cubin of the unit if [`compile_cached`] would not have to compile it.
@@ -298,7 +326,7 @@ mod tests {
     }
 
     fn made(file: &Path, text: &str) -> Vec<u8> {
-        cached(file, || Ok::<_, Infallible>(cubin(text))).expect("never fails")
+        cached(file, &Cancel::default(), || Ok::<_, Infallible>(cubin(text))).expect("never fails")
     }
 
     #[test]
@@ -321,7 +349,7 @@ mod tests {
         }
         assert_eq!(std::fs::read_dir(&folder).expect("a folder").count(), 1, "no halves are left");
         std::fs::remove_dir_all(&folder).expect("removed");
-        let failed: Result<Vec<u8>, &str> = cached(&file, || Err("no compiler"));
+        let failed: Result<Vec<u8>, &str> = cached(&file, &Cancel::default(), || Err("no compiler"));
         assert_eq!(failed, Err("no compiler"));
         assert!(!file.exists(), "a failure is not kept");
         std::fs::remove_dir(&folder).expect("nothing is left");
@@ -333,7 +361,7 @@ mod tests {
         let file = folder.join("x.cubin");
         std::thread::scope(|scope| {
             let mut second = None;
-            let first = cached(&file, || {
+            let first = cached(&file, &Cancel::default(), || {
                 let waiter = second.insert(scope.spawn(|| made(&file, "second")));
                 // Until it has opened the lock too, or has wrongly gone on.
                 let is_lock = |entry: &std::fs::DirEntry| {

@@ -135,7 +135,7 @@ impl CudaDevice {
 impl Drop for CudaDevice {
     fn drop(&mut self) {
         // The process may exit next: see `compile::is_compiling`.
-        self.engine.code.await_threads();
+        self.engine.code.end_builds();
     }
 }
 
@@ -255,6 +255,6 @@ impl Device for CudaDevice {
     }
 
     fn code_changes(&self) -> CodeChanges {
-        self.engine.changes
+        self.engine.code_changes()
     }
 }

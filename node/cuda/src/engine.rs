@@ -13,7 +13,7 @@ use ringfleet_kernels::geometry::TABLE_LIST_BYTES;
 use ringfleet_kernels::layout::{Growth, PoolHeader, SetEntry, SetRules, ShardEntry};
 use ringfleet_kernels::{DeviceType, Geometry, Variant};
 
-use super::code::{Code, NotMade, Place};
+use super::code::{Code, Linking, NotMade, Place, Policy};
 use super::driver::Gpu;
 use super::error::CudaError;
 use super::flow::{Budget, Flow};
@@ -27,7 +27,7 @@ use super::spans::Spans;
 use super::start::{self, StartKernel};
 use super::tables::{TableWrite, Tables};
 use super::transfer::Transfers;
-use crate::trial::{self, StartCheck, Trial};
+use crate::trial::{self, Checker};
 use ringfleet_device::device::{CodeChanges, Full};
 use ringfleet_device::hot_keys::HotKey;
 use ringfleet_device::profile::HostPhase;
@@ -47,19 +47,19 @@ const ANSWER_MS_MAX: u64 = 5_000;
 pub struct Host<'a> {
     pub map: &'a Arc<SharedMap>,
     pub connect: &'a mut dyn FnMut(&mut Resident) -> Result<(), CudaError>,
-    /// Is told of each kernel that it could not start with.
-    pub warn: &'a mut dyn FnMut(String),
-    /// Tries the first kernel before it serves. It does not return if the GPU must not be used.
-    pub check: &'a mut dyn FnMut(Trial<'_>) -> StartCheck,
+    /// Is told of each better kernel that the device has to do without.
+    pub warn: fn(String),
+    /// Tries each kernel before it serves.
+    pub checker: Box<dyn Checker>,
 }
 
 /// Who runs an engine.
 pub enum Owner<'a> {
-    /// A device process. The first kernel has the lane types if it can ([`start`]).
+    /// A device process. The first kernel has none of the types ([`start`]).
     Process(Host<'a>),
-    /// Whoever drives it. The first kernel is optimised, and has the first so many types.
+    /// Whoever drives it. The first kernel is optimised, and has the first so many types. No kernel is linked or checked.
     Driver { loaded: usize },
-    /// The start check. This kernel has all the types.
+    /// The check of a kernel. This kernel has all the types.
     Trial { cubin: &'a [u8] },
 }
 
@@ -81,7 +81,8 @@ pub struct CudaEngine {
     /// The position up to which the copy engine has copied runs.
     pub(crate) runs_copied: u64,
     /// How often its code was changed while it ran.
-    pub changes: CodeChanges,
+    changes: CodeChanges,
+    checker: Option<Box<dyn Checker>>,
     /// How a device process got its first kernel.
     pub start_kernel: Option<StartKernel>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -105,24 +106,25 @@ impl CudaEngine {
         // A wrong setting fails the start, and not a later build.
         super::compile::limit()?;
         let units = capacity.arena_bytes / u64::from(RECORD_UNIT_BYTES);
-        let (resident, code, start_kernel) = match owner {
+        let optimises = !super::safe_mode::is_on()?;
+        let policy = Policy { linking: Linking::Off, optimises, cache: cache.to_owned(), warn: drop };
+        let (mut start_kernel, mut checker) = (None, None);
+        let (resident, code) = match owner {
             Owner::Driver { loaded } => {
                 let resident = Resident::new(gpu, geometry, Variant::default(), &types[..loaded], capacity, cache)?;
-                (resident, Code::new(types, loaded, cache.to_owned()), None)
+                (resident, Code::new(types, loaded, policy))
             }
-            Owner::Trial { cubin } => {
-                (trial::resident(gpu, geometry, cubin)?, Code::new(types, types.len(), cache.to_owned()), None)
-            }
-            Owner::Process(host) => {
+            Owner::Trial { cubin } => (trial::resident(gpu, geometry, cubin)?, Code::new(types, types.len(), policy)),
+            Owner::Process(mut host) => {
                 geometry.check()?;
                 let geometry = gpu.fitness.fit(geometry)?;
                 // Memory first, so that a kernel whose stacks do not fit beside it gives way to a smaller one.
                 let memory = MemoryMap::new(&gpu, &geometry, capacity, Some(host.map))?;
-                let start = start::load(&gpu, &geometry, types, cache, &*clock, host.warn)?;
-                let start = start.checked(&gpu, geometry, host.check);
+                let start = start::load(&gpu, &geometry, cache, &*clock, &mut host)?;
                 let mut resident = Resident::of_loaded(gpu, geometry, start.loaded, memory)?;
                 (host.connect)(&mut resident)?;
-                (resident, Code::started(types, start.of_lane_types, cache.to_owned()), Some(start.kernel))
+                (start_kernel, checker) = (Some(start.kernel), Some(host.checker));
+                (resident, Code::new(types, 0, Policy { linking: start.linking, warn: host.warn, ..policy }))
             }
         };
         let records = types.iter().map(|ty| [ty.record(false), ty.record(true)]).collect();
@@ -145,6 +147,7 @@ impl CudaEngine {
             announced: 0,
             runs_copied: 0,
             changes,
+            checker,
             start_kernel,
             clock,
             resident,
@@ -189,6 +192,12 @@ impl CudaEngine {
     fn improve(&mut self) {
         let place = place_of(&self.resident, &*self.clock);
         self.changes.hurried = self.code.improve(|| self.tables.types_running(), &place);
+    }
+
+    /// See [`ringfleet_device::Device::code_changes`].
+    #[must_use]
+    pub fn code_changes(&self) -> CodeChanges {
+        CodeChanges { link_fallback: self.code.has_linking_failed(), ..self.changes }
     }
 
     /// See [`ringfleet_device::Device::put_table`].

@@ -139,9 +139,13 @@ impl Resident {
     /// # Errors
     /// Whatever does not fit; the code is as it was then.
     pub fn replace(&mut self, cubin: &[u8]) -> Result<(), CudaError> {
-        Loaded { module: self.module, shared_bytes: self.shared_bytes, blocks: self.blocks, wide: self.wide } =
-            Loaded::new(&self.gpu, &self.geometry, cubin)?;
+        self.adopt(Loaded::new(&self.gpu, &self.geometry, cubin)?);
         Ok(())
+    }
+
+    /// The same with code that is loaded already.
+    pub(crate) fn adopt(&mut self, loaded: Loaded) {
+        Loaded { module: self.module, shared_bytes: self.shared_bytes, blocks: self.blocks, wide: self.wide } = loaded;
     }
 
     /// Launches the kernel: workers and the router.
@@ -155,7 +159,7 @@ impl Resident {
         let params = Params { wide: self.wide.as_ref().map_or(0, DeviceMemory::address), ..self.memory.params };
         self.module.set_variable(PARAMS_SYMBOL, &params, &self.run)?;
         match self.module.set_variable(SIZES_SYMBOL, &self.geometry.sizes(), &self.run) {
-            // Only a portable kernel has it.
+            // Only a linked kernel has it.
             Err(CudaError::Driver { code: sys::NOT_FOUND, .. }) => {}
             set => set?,
         }

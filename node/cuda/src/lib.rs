@@ -7,10 +7,11 @@
 //! | module | what it holds |
 //! |---|---|
 //! | [`driver`] | every call of the driver, behind values that free what they hold |
-//! | [`compile`] | NVRTC, its child process, and the cache of cubins |
+//! | [`compile`] | NVRTC and nvJitLink, their child process, and the cache of cubins |
+//! | [`linking`] | kernels that are linked from a runtime and each type's handlers |
 //! | [`environment`], `stacks` | the driver's variables that could hang a kernel; the memory of its stacks |
-//! | [`start`], [`prebuilt`] | the kernel that a device process starts with; those built ahead of time |
-//! | [`trial`] | a launch of that kernel on memory of its own, for the start check |
+//! | [`start`], [`prebuilt`] | the kernel that a device process starts with; runtimes that are built ahead of time |
+//! | [`trial`] | a launch of a kernel on memory of its own, for its check |
 //! | [`ahead`] | optimised kernels that are built side by side, before a device asks for them |
 //! | [`memory_map`] | all memory of a device, allocated before the launch |
 //! | [`port`] | the host's ends of the rings |
@@ -50,6 +51,7 @@ pub mod driver;
 pub mod environment;
 pub mod error;
 pub mod kernel;
+pub mod linking;
 pub mod look;
 pub mod memory_map;
 pub mod nvshmem;

@@ -1,4 +1,4 @@
-//! Safe mode: a GPU without its optional paths. `docs/reference/gpu-switches.md` lists them.
+//! Safe mode: a GPU without its optional paths, whose kernels are neither linked nor optimised. `docs/reference/gpu-switches.md` lists them.
 //!
 //! The agent decides when a GPU needs it (`ringfleet_process::supervision`), and starts that device process with [`VARIABLE`] set to `on`.
 

@@ -222,7 +222,7 @@ pub(crate) fn check_compiles() -> Result<(), CudaError> {
     refuse(nvrtc()?, Fit::Unsupported)
 }
 
-/// Refuses an NVRTC whose code the driver cannot load. A GPU without NVRTC may still have a prebuilt kernel.
+/// Refuses an NVRTC whose code the driver cannot load. A missing one is reported by the first build.
 pub(crate) fn check_loads() -> Result<(), CudaError> {
     NVRTC.as_ref().map_or(Ok(()), |nvrtc| refuse(nvrtc, Fit::NewerThanDriver))
 }

@@ -1,4 +1,4 @@
-//! A trial launch of the start kernel, for the start check (`ringfleet-process`).
+//! A trial launch of a kernel before it serves, for its check (`ringfleet-process`).
 //!
 //! It has a module and memory of its own, and the host's rings are private to it. So it leaves nothing in the counters, clocks, routes or
 //! arena of the launch that serves. A member of a group runs it without its peers.
@@ -10,6 +10,7 @@ use std::time::Duration;
 use ringfleet_abi::Control;
 use ringfleet_device::Device;
 use ringfleet_env::Clock;
+use ringfleet_kernels::source::TRIAL_SYMBOL;
 use ringfleet_kernels::{DeviceType, Geometry};
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,7 @@ use crate::error::CudaError;
 use crate::kernel::{Loaded, Resident};
 use crate::memory_map::{Capacity, MemoryMap};
 use crate::peers;
+use crate::types::device_type;
 
 /// Room for one shard of a few actors on every worker.
 const CAPACITY: Capacity = Capacity { arena_bytes: 8 << 20, shards: 1024, host_ingress_slots: 1 << 14 };
@@ -64,17 +66,47 @@ pub struct StartCheck {
     pub took_ms: u64,
 }
 
-/// A start kernel that may be tried. Nothing runs on its GPU.
+/// Checks each kernel of a device process before it serves.
+pub trait Checker: std::fmt::Debug + Send {
+    /// Checks a kernel. It does not return if the GPU cannot be used any more, or if the kernel fails and [has no
+    /// alternative](Trial::has_alternative).
+    ///
+    /// # Errors
+    /// The kernel must not serve.
+    fn check(&mut self, trial: Trial<'_>) -> Result<StartCheck, CudaError>;
+}
+
+/// The types of a kernel that is not optimised: these, and then the *probe*, which its check runs. No set of a node can have the probe.
+///
+/// # Errors
+/// [`CudaError::Setting`].
+pub fn with_probe(types: &[DeviceType]) -> Result<Vec<DeviceType>, CudaError> {
+    Ok(types.iter().cloned().chain([device_type(ringfleet_probes::START_TYPE)?]).collect())
+}
+
+/// A kernel that may be tried. Nothing runs on its GPU.
 #[derive(Clone, Copy, Debug)]
 pub struct Trial<'a> {
     pub(crate) gpu: &'a Arc<Gpu>,
     pub(crate) geometry: Geometry,
     pub(crate) cubin: &'a [u8],
-    /// In the kernel's order.
+    /// In the kernel's order, and then the probe.
     pub(crate) types: &'a [DeviceType],
+    /// Whether it has the code of the probe. An optimised kernel lacks it, and passes tokens for a set of that type (`tokens.cuh`).
+    pub has_probe: bool,
+    /// Whether it was [linked](crate::linking).
+    pub is_linked: bool,
+    /// Whether it replaces another. Then the device's actors stand still during the check.
+    pub is_swap: bool,
 }
 
 impl Trial<'_> {
+    /// Whether the device can go on without it: with the kernel that it has, or with one that is not linked.
+    #[must_use]
+    pub fn has_alternative(&self) -> bool {
+        self.is_linked || self.is_swap
+    }
+
     /// The index of [`ringfleet_probes::START_TYPE`] in the kernel.
     #[must_use]
     pub fn probe_type(&self) -> u16 {
@@ -96,6 +128,7 @@ pub(crate) fn resident(gpu: Arc<Gpu>, geometry: Geometry, cubin: &[u8]) -> Resul
     let loaded = Loaded::new(&gpu, &geometry, cubin)?;
     let memory = MemoryMap::new(&gpu, &geometry, &CAPACITY, None)?;
     let mut resident = Resident::of_loaded(gpu, geometry, loaded, memory)?;
+    resident.module.set_variable(TRIAL_SYMBOL, &1_u32, &resident.run)?;
     if geometry.devices > 1 {
         peers::seat(&mut resident, 0);
         (1..geometry.devices).for_each(|peer| peers::detach(&mut resident, peer));

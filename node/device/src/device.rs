@@ -60,6 +60,8 @@ pub struct CodeChanges {
     pub standstill_ns: u64,
     /// Whether what runs now was compiled in a hurry, and faster code is being made.
     pub hurried: bool,
+    /// Whether linking has failed, so that each new type waits for a build of the whole kernel.
+    pub link_fallback: bool,
 }
 
 impl CodeChanges {

@@ -159,7 +159,7 @@ fn code_that_nobody_has_compiled_before_is_compiled_in_a_hurry_and_then_again() 
     assert_eq!(source(&device), Some(Source::Built));
     deploy(&mut device, "echo", 0);
     ask_all(&mut device);
-    fresh(&mut device, 1, false);
+    fresh(&mut device, 2, false);
     ask_all(&mut device);
     drop(device);
     let mut again = start();

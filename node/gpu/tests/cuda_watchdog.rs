@@ -39,8 +39,10 @@ const CACHE: &str = "RINGFLEET_TEST_CACHE";
 const CONFIG: GpuConfig = GpuConfig { arena_bytes: Some(1 << 30), ..GpuConfig::DEFAULT };
 const ECHO: SetId = SetId(1);
 const MILL: SetId = SetId(2);
-/// Keeps the start kernel running.
+/// Keeps the linked kernel running.
 const NO_SWAP: &str = "compiler-hangs if=optimised";
+/// Those that bring in the two types.
+const SWAPS: u64 = 2;
 /// Looks of a quarter of a second: more than a hung worker is given.
 const LOOKS: u32 = 130;
 /// Messages of a long round.
@@ -102,8 +104,8 @@ impl Node {
     fn new(rules: &str) -> Self {
         let folder = std::env::temp_dir().join(format!("ringfleet-watchdog-{}", std::process::id()));
         fs::create_dir_all(folder.join("kernels")).expect("a folder");
-        // One prebuilt kernel serves every size of GPU and group, and no start has to wait for a build.
-        prebuilt::build(&folder.join("kernels"), (9, 0), &runnable(types())).expect("built");
+        // One prebuilt runtime serves every size of GPU and group, and no start has to wait for a build.
+        prebuilt::build(&folder.join("kernels"), (9, 0)).expect("built");
         let node = Self { folder, faults: Faults::new() };
         node.faults.set(rules);
         node
@@ -115,8 +117,7 @@ impl Node {
         env.push((CACHE.into(), self.folder.join("cache").into()));
         env.push((prebuilt::FOLDER_VARIABLE.into(), self.folder.join("kernels").into()));
         // The faults are for the serving kernel.
-        let common =
-            [self.faults.variable(), ("RINGFLEET_GPU_START", "portable"), ("RINGFLEET_GPU_START_CHECK", "off")];
+        let common = [self.faults.variable(), ("RINGFLEET_GPU_START_CHECK", "off")];
         env.extend(common.iter().chain(variables).map(|(name, value)| (name.into(), value.into())));
         let shell = ["-c".into(), r#"exec "$@" 2>>"$0""#.into(), self.folder.join("log").into(), program.into()];
         Launch { program: "/bin/sh".into(), args: shell.into_iter().chain(args).collect(), env, limit }
@@ -176,6 +177,7 @@ fn drive(device: &mut Group) -> Driven<'_> {
     (rig.types, rig.wait) = (types(), Duration::from_secs(300));
     rig.deploy(ECHO, "echo", rig.device.workers(), 64);
     rig.deploy(MILL, "test.mill", 1, 16);
+    rig.until("both swaps", |rig| rig.device.code_changes_by_member().all(|changes| changes.count >= SWAPS));
     rig
 }
 
@@ -306,6 +308,23 @@ fn emulated_stalls() {
     assert!(error.ends_with("RINGFLEET_GPU_WATCHDOG is `off`; it can be `on` or `report`"), "{error}");
 }
 
+/// Worker 0 hangs when it has handled a message to the mill.
+const HANG_AFTER_HANDLERS: &str = "worker.cuh\nsend_combined(p, s, me, team);\n\
+    while (load_block(&s.handled) != 0 && head_of(s, 0).to_set == 2) pause_ns(500); send_combined(p, s, me, team);";
+
+#[test]
+#[ignore = "entry point of child processes"]
+fn emulated_hang_after_a_long_handler() {
+    let node = Node::new(NO_SWAP);
+    let mut device = node.start(&[]);
+    let (mut looks, rig) = (Looks::at(&device), &mut drive(&mut device));
+    rig.tell(MILL, 0, &Turn { count: 100 });
+    let lost = Status::WorkerLost { worker: WorkerIndex(0) };
+    assert_eq!(looks.take(rig.device, 2 * LOOKS, Some(WORKER_0)), [stalled(0), lost]);
+    let failure = device.member(0).and_then(|member| member.witness().failure()).expect("a reason");
+    assert_eq!(failure.text, "it hung: worker 0 made no progress for 30 s");
+}
+
 #[test]
 #[ignore = "entry point of child processes"]
 fn emulated_swap_in_a_long_round() {
@@ -317,7 +336,7 @@ fn emulated_swap_in_a_long_round() {
     node.faults.set("slow-handler ms=400");
     looks.outlast_pause(rig.device);
     node.faults.clear();
-    rig.until("the swap", |rig| rig.device.code_changes().count >= 1);
+    rig.until("the swap", |rig| rig.device.code_changes().count > SWAPS);
     assert_eq!(rig.ask::<_, Turn>(MILL, [0], &Turn { count: 0 }), [Turn { count: TURNS + 1 }]);
     ping(rig, 2);
 }
@@ -359,7 +378,7 @@ fn emulated_kernels_that_cannot_be_had() {
         ping(rig, 1);
         until(logged, || node.has_logged(logged));
         ping(rig, 2);
-        assert_eq!(rig.device.code_changes().count, 0);
+        assert_eq!(rig.device.code_changes().count, SWAPS);
     }
     node.faults.set(&format!("{NO_SWAP}\n{STACKS} once"));
     let mut device = node.start(&[]);
@@ -435,6 +454,13 @@ fn a_compiler_that_crashes_is_an_error_of_one_build() {
 #[ignore = "full tier: emulator"]
 fn full_emulator_a_stall_is_reported_and_its_device_given_up_unless_only_reports_are_asked_for() {
     emulated::run(1, module_path!(), &["emulated_stalls"]);
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_a_hang_after_a_long_handler_has_the_limit_of_a_round() {
+    let edit = [("RINGFLEET_EMULATED_EDIT", HANG_AFTER_HANDLERS)];
+    emulated::run_with(1, 4, &edit, module_path!(), &["emulated_hang_after_a_long_handler"]);
 }
 
 #[test]

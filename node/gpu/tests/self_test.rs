@@ -121,7 +121,7 @@ fn serves(variables: &[(&str, &str)]) -> StartCheck {
 #[test]
 #[ignore = "entry point of child processes"]
 fn emulated_the_start_check_runs_on_every_start_kernel_and_leaves_no_trace() {
-    for kernel in ["all", "portable", "empty"] {
+    for kernel in ["linked", "empty"] {
         let check = serves(&[("RINGFLEET_GPU_START", kernel)]);
         println!("{kernel}: {check:?}");
         assert!(check.verdict == CheckVerdict::Passed && check.messages > 1_000, "{kernel}: {check:?}");
@@ -142,7 +142,8 @@ fn emulated_a_failed_start_check_has_its_cause_unless_it_only_reports() {
         ("hang-worker block=router", Cause::Hang, "neither started nor stopped"),
     ] {
         faults.set(fault);
-        let failure = start(&[faults.variable()]).expect_err(fault);
+        // A linked kernel would give way to a whole one.
+        let failure = start(&[faults.variable(), ("RINGFLEET_GPU_START", "empty")]).expect_err(fault);
         println!("{fault}: {failure}");
         assert!(failure.text.contains("the start check failed") && failure.text.contains(text), "{failure}");
         assert_eq!(failure.cause, Some(cause));

@@ -15,6 +15,8 @@ pub enum Cause {
     Hang,
     /// The start check found a wrong result.
     FailedCheck,
+    /// A linked kernel faulted or hung in its check. The remedy is not safe mode, but kernels that are built whole.
+    LinkedKernel,
 }
 
 /// Why a device was lost or did not start.

@@ -752,6 +752,7 @@ impl<M: Member + ?Sized> Device for GroupDevice<M> {
         for changes in self.code_changes_by_member() {
             all.add(&changes);
             all.hurried |= changes.hurried;
+            all.link_fallback |= changes.link_fallback;
         }
         all
     }

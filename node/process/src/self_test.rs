@@ -199,7 +199,7 @@ impl SelfTest {
 
 fn verdict_of(failure: &Failure) -> Option<Verdict> {
     failure.cause.map(|cause| match cause {
-        Cause::KernelFault => Verdict::DeviceLost,
+        Cause::KernelFault | Cause::LinkedKernel => Verdict::DeviceLost,
         Cause::Hang => Verdict::Hung,
         Cause::FailedCheck => Verdict::WrongResult,
     })

@@ -24,14 +24,13 @@ use super::images::{ImageReceiver, ImageSender};
 use super::rings::{Receiver, Sender};
 use super::shared::SharedMap;
 use crate::served::{GpuEngine, device_code, facts};
-use crate::start_check;
+use crate::start_check::KernelChecker;
 use ringfleet_cpu::CpuDevice;
 use ringfleet_cuda::compile::is_compiling;
 use ringfleet_cuda::driver::Gpu;
 use ringfleet_cuda::engine::Host;
 use ringfleet_cuda::memory_map::{Capacity, fabric_parts};
 use ringfleet_cuda::nvshmem::UniqueId;
-use ringfleet_cuda::trial::Trial;
 use ringfleet_cuda::{CudaError, Resident, nvshmem, peers};
 use ringfleet_device::config::CpuDeviceConfig;
 use ringfleet_device::shm::progress::{self, Stamp};
@@ -121,7 +120,7 @@ pub fn serve(
 
 /// Ends the process without its exit handlers.
 #[allow(unsafe_code)]
-fn exit_at_once(code: i32) -> ! {
+pub(crate) fn exit_at_once(code: i32) -> ! {
     unsafe extern "C" {
         fn _exit(code: std::ffi::c_int) -> !;
     }
@@ -139,8 +138,12 @@ fn log(text: impl std::fmt::Display) {
     }
 }
 
+pub(crate) fn warn(warning: String) {
+    log(format_args!("warning: {warning}"));
+}
+
 /// Says the last words. The agent listens to the first that it gets.
-fn give_up(socket: &OwnedFd, error: &ServeError) {
+pub(crate) fn give_up(socket: &OwnedFd, error: &ServeError) {
     // The agent may be gone: then there is nobody to tell.
     let _ = send(socket.as_fd(), &Packet::Fault(error.failure()), None);
 }
@@ -218,17 +221,8 @@ fn serve_device(
             if fabric == GroupFabric::Nvshmem && devices > 1 {
                 nvshmem_environment(fabric_parts(&geometry).bytes);
             }
-            let mut warn = |warning| log(format_args!("warning: {warning}"));
-            let mode = start_check::Mode::of_environment().map_err(wrong)?;
-            let mut check = move |trial: Trial<'_>| {
-                // If the agent has gone, the next packet finds that out.
-                let _ = send(socket.as_fd(), &Packet::Loaded, None);
-                start_check::run(mode, trial, &checks, warn).unwrap_or_else(|failure| {
-                    give_up(socket, &ServeError::Start(failure));
-                    exit_at_once(1)
-                })
-            };
-            let host = Host { map: &map, connect: &mut connect, warn: &mut warn, check: &mut check };
+            let checker = Box::new(KernelChecker::new(socket, checks)?);
+            let host = Host { map: &map, connect: &mut connect, warn, checker };
             let engine = GpuEngine::start(gpu, geometry, types, &capacity, cache, clock, host).map_err(wrong)?;
             if let Some(kernel) = engine.start_kernel() {
                 send(socket.as_fd(), &Packet::Kernel(kernel), None).map_err(ServeError::Agent)?;

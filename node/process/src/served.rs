@@ -240,7 +240,7 @@ impl Engine for GpuEngine {
         let handled = self.engine.handled_by_set().map(|handled| self.map.write_handled(&handled));
         self.note(handled);
         self.map.write_hot_keys(&self.engine.hot_keys());
-        self.map.write_changes(&self.engine.changes);
+        self.map.write_changes(&self.engine.code_changes());
         if let Some(profile) = self.engine.profiler.profile().filter(|profile| !Arc::ptr_eq(profile, &self.shown)) {
             shm::profile::write(&self.map, profile);
             self.shown = profile.clone();

@@ -1,31 +1,39 @@
-//! The check at every start of a GPU: the self-test's plain path on a [trial launch](ringfleet_cuda::trial) of the start kernel.
+//! The check of every kernel before it serves, at the start of a GPU and in each swap: the self-test's plain path on a
+//! [trial launch](ringfleet_cuda::trial). An optimised kernel lacks the type that this path needs, and passes `tokens` instead.
 
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringfleet_cuda::CudaError;
-use ringfleet_cuda::trial::{self, CheckVerdict, StartCheck, Trial};
+use ringfleet_cuda::trial::{self, CheckVerdict, Checker, StartCheck, Trial};
 use ringfleet_env::Clock;
 use ringfleet_selftest::{Limits, PLAIN, Subject, Verdict};
 
 use crate::failure::{Cause, Failure};
+use crate::handshake::{Packet, send};
+use crate::serve::{ServeError, exit_at_once, give_up, warn};
+
+mod tokens;
 
 pub(crate) const VARIABLE: &str = "RINGFLEET_GPU_START_CHECK";
 /// The three waits, with the one for the stop, fit into half of [`GPU_LIMIT`](crate::device::GPU_LIMIT), which begins anew for the check.
 const LIMITS: Limits =
     Limits { stall: Duration::from_secs(15), deadline: Duration::from_secs(10), lap: Duration::from_millis(25) };
+/// Actors stand still during the check of a swap, so it has only its smallest lap.
+const SWAP_LIMITS: Limits = Limits { lap: Duration::ZERO, ..LIMITS };
 /// How long a kernel that is given up anyway may take to stop.
 const FAILED_STOP: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
+enum Mode {
     On,
     Report,
     Off,
 }
 
 impl Mode {
-    pub(crate) fn of_environment() -> Result<Self, CudaError> {
+    fn of_environment() -> Result<Self, CudaError> {
         match &*std::env::var_os(VARIABLE).unwrap_or_default().to_string_lossy() {
             "" | "on" => Ok(Self::On),
             "report" => Ok(Self::Report),
@@ -41,41 +49,73 @@ enum Finding {
     Passed,
     /// Says nothing against the GPU.
     Inconclusive(CheckVerdict, String),
+    /// The trial's kernel has ended, and the GPU can launch another.
     Failed(Failure),
+    /// The driver has reported a fault, after which it may fail every call.
+    Faulted(Failure),
     /// The trial's kernel still occupies the GPU, so no other can be launched.
     Stuck(Failure),
 }
 
-/// Checks the kernel, and passes each warning to `warn`.
-///
-/// # Errors
-/// The GPU must not serve. A kernel may still run, so the process must exit without calling the driver.
-pub(crate) fn run(
+/// Checks the kernels of this device process, and ends the process if its GPU must not serve.
+pub(crate) struct KernelChecker {
     mode: Mode,
-    trial: Trial<'_>,
-    clock: &Arc<dyn Clock>,
-    warn: impl Fn(String),
-) -> Result<StartCheck, Failure> {
-    if mode == Mode::Off {
-        return Ok(StartCheck::default());
+    /// To the agent.
+    socket: OwnedFd,
+    clock: Arc<dyn Clock>,
+    is_first: bool,
+}
+
+impl std::fmt::Debug for KernelChecker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KernelChecker").field("mode", &self.mode).finish_non_exhaustive()
     }
-    let began_ns = clock.monotonic_ns();
-    let (finding, messages) = examine(mode, trial, clock);
-    let verdict = match finding {
-        Finding::Passed => CheckVerdict::Passed,
-        Finding::Inconclusive(verdict, why) => {
-            warn(format!("the start check did not finish, and the GPU is used: {why}"));
-            verdict
+}
+
+impl KernelChecker {
+    pub(crate) fn new(socket: &OwnedFd, clock: Arc<dyn Clock>) -> Result<Self, ServeError> {
+        let mode = Mode::of_environment().map_err(|error| ServeError::Start(error.into()))?;
+        Ok(Self { mode, socket: socket.try_clone().map_err(ServeError::Agent)?, clock, is_first: true })
+    }
+
+    /// A kernel may still run, so the process exits without calling the driver.
+    fn end_process(&self, trial: Trial<'_>, failure: Failure) -> ! {
+        let failure = Failure { cause: trial.is_linked.then_some(Cause::LinkedKernel).or(failure.cause), ..failure };
+        give_up(&self.socket, &if trial.is_swap { ServeError::Fault(failure) } else { ServeError::Start(failure) });
+        exit_at_once(1)
+    }
+}
+
+impl Checker for KernelChecker {
+    fn check(&mut self, trial: Trial<'_>) -> Result<StartCheck, CudaError> {
+        if std::mem::take(&mut self.is_first) {
+            // If the agent has gone, the next packet finds that out.
+            let _ = send(self.socket.as_fd(), &Packet::Loaded, None);
         }
-        Finding::Failed(failure) if mode == Mode::Report => {
-            warn(format!("the start check failed, and the GPU is used because {VARIABLE} is `report`: {failure}"));
-            CheckVerdict::Failed
+        if self.mode == Mode::Off {
+            return Ok(StartCheck::default());
         }
-        Finding::Failed(failure) | Finding::Stuck(failure) => {
-            return Err(Failure { text: format!("the start check failed: {failure}"), ..failure });
-        }
-    };
-    Ok(StartCheck { verdict, messages, took_ms: clock.monotonic_ns().saturating_sub(began_ns) / 1_000_000 })
+        let name = if trial.is_swap { "the check of a new kernel" } else { "the start check" };
+        let failed = |failure: Failure| Failure { text: format!("{name} failed: {failure}"), ..failure };
+        let began_ns = self.clock.monotonic_ns();
+        let (finding, messages) = examine(self.mode, trial, &self.clock);
+        let verdict = match finding {
+            Finding::Passed => CheckVerdict::Passed,
+            Finding::Inconclusive(verdict, why) => {
+                warn(format!("{name} did not finish, and the kernel is used: {why}"));
+                verdict
+            }
+            Finding::Failed(failure) | Finding::Faulted(failure) if self.mode == Mode::Report => {
+                warn(format!("{name} failed, and the kernel is used because {VARIABLE} is `report`: {failure}"));
+                CheckVerdict::Failed
+            }
+            Finding::Failed(failure) if trial.has_alternative() => return Err(CudaError::Check(failed(failure).text)),
+            Finding::Failed(failure) | Finding::Faulted(failure) | Finding::Stuck(failure) => {
+                self.end_process(trial, failed(failure))
+            }
+        };
+        Ok(StartCheck { verdict, messages, took_ms: self.clock.monotonic_ns().saturating_sub(began_ns) / 1_000_000 })
+    }
 }
 
 fn examine(mode: Mode, trial: Trial<'_>, clock: &Arc<dyn Clock>) -> (Finding, u64) {
@@ -83,18 +123,26 @@ fn examine(mode: Mode, trial: Trial<'_>, clock: &Arc<dyn Clock>) -> (Finding, u6
         Ok(device) => device,
         Err(error) => return (of_launch(error), 0),
     };
-    let subject = Subject { device: &mut device, gpus: 1, first_type: trial.probe_type(), compiles: false };
-    let outcome = ringfleet_selftest::run(&PLAIN, subject, LIMITS, clock);
-    let finding = of_verdict(outcome.verdict, outcome.reason.unwrap_or_default());
-    let limit = if mode == Mode::On && matches!(finding, Finding::Failed(_)) { FAILED_STOP } else { LIMITS.stall };
+    let (finding, messages) = if trial.has_probe {
+        let subject = Subject { device: &mut device, gpus: 1, first_type: trial.probe_type(), compiles: false };
+        let outcome = ringfleet_selftest::run(&PLAIN, subject, if trial.is_swap { SWAP_LIMITS } else { LIMITS }, clock);
+        (of_verdict(outcome.verdict, outcome.reason.unwrap_or_default()), outcome.messages)
+    } else {
+        match tokens::run(&mut device, trial.probe_type(), LIMITS, &**clock) {
+            Ok(messages) => (Finding::Passed, messages),
+            Err((verdict, reason)) => (of_verdict(verdict, reason), 0),
+        }
+    };
+    let is_given_up = mode == Mode::On && !trial.has_alternative() && matches!(finding, Finding::Failed(_));
+    let limit = if is_given_up { FAILED_STOP } else { LIMITS.stall };
     let finding = match (trial::stop(device, limit, &**clock), finding) {
         (Ok(()), finding) => finding,
         (Err(CudaError::Hang(_)), Finding::Failed(failure)) => Finding::Stuck(failure),
         (Err(error @ CudaError::Hang(_)), _) => Finding::Stuck(error.into()),
         // The driver's error says more than the loss that followed from it.
-        (Err(error), _) => Finding::Failed(error.into()),
+        (Err(error), _) => Finding::Faulted(error.into()),
     };
-    (finding, outcome.messages)
+    (finding, messages)
 }
 
 /// If the launch that serves has the same trouble, it reports that itself.
@@ -103,7 +151,7 @@ fn of_launch(error: CudaError) -> Finding {
     let still_runs = matches!(error, CudaError::Hang(_));
     match Failure::from(error) {
         failure if still_runs => Finding::Stuck(failure),
-        failure if failure.cause == Some(Cause::KernelFault) => Finding::Failed(failure),
+        failure if failure.cause == Some(Cause::KernelFault) => Finding::Faulted(failure),
         failure => Finding::Inconclusive(verdict, failure.text),
     }
 }

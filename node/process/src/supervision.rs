@@ -8,6 +8,8 @@
 //!     └─────────────────────────────────── cleared ─────────────────────────────────┘
 //! ```
 //!
+//! The first linked kernel that faults or hangs in its check is not part of this: the device restarts in the same mode, and links no more.
+//!
 //! Deliberately absent: a way from safe mode back to normal, which would restart a working device and lose its volatile actors; and a
 //! stored state. Restarting the node, which can be drained first, leaves safe mode.
 
@@ -37,7 +39,7 @@ impl SafeMode {
             None => "requested",
             Some(Cause::KernelFault) => "kernel_fault",
             Some(Cause::Hang) => "hang",
-            Some(Cause::FailedCheck) => "failed_check",
+            Some(Cause::FailedCheck | Cause::LinkedKernel) => "failed_check",
         }
     }
 
@@ -60,13 +62,15 @@ pub struct Supervision {
     safe_mode: Option<SafeMode>,
     /// The time of the last failure that had a cause.
     last_caused: Option<Instant>,
+    link_failure: Option<String>,
 }
 
 impl Supervision {
     /// For a device that has not failed. One that is no GPU has [`Setting::Off`].
     #[must_use]
     pub fn new(setting: Setting) -> Self {
-        Self { setting, faults: Faults::default(), safe_mode: SafeMode::initial(setting), last_caused: None }
+        let safe_mode = SafeMode::initial(setting);
+        Self { setting, faults: Faults::default(), safe_mode, last_caused: None, link_failure: None }
     }
 
     /// Why the device runs, or will next start, in safe mode.
@@ -75,23 +79,36 @@ impl Supervision {
         self.safe_mode.as_ref()
     }
 
+    /// Why the device must not link its kernels.
+    #[must_use]
+    pub fn link_failure(&self) -> Option<&str> {
+        self.link_failure.as_deref()
+    }
+
     /// Failures so far.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.faults.total()
     }
 
-    /// Whether this failure is one that safe mode answers.
+    /// Whether this failure is one that safe mode answers, or the end of linking.
     #[must_use]
     pub fn covers(&self, failure: &Failure) -> bool {
-        failure.cause.is_some() && self.setting != Setting::Off
+        self.ends_linking(failure) || (failure.cause.is_some() && self.setting != Setting::Off)
+    }
+
+    fn ends_linking(&self, failure: &Failure) -> bool {
+        failure.cause == Some(Cause::LinkedKernel) && self.link_failure.is_none()
     }
 
     /// Decides on a failure. The device has done no work since `idle`: the beginning of a start that failed, or else `now`.
     /// After [`Verdict::Suspect`] the device begins anew, for when it is cleared.
     pub fn fail(&mut self, failure: &Failure, idle: Instant, now: Instant) -> Verdict {
         let mut verdict = self.faults.failed_start(idle, now);
-        if self.covers(failure) {
+        if self.ends_linking(failure) {
+            self.link_failure = Some(SafeMode::after(failure).why);
+            verdict = Verdict::Restart { after: self.faults.pause() };
+        } else if self.covers(failure) {
             // Finding a hang can take longer than the minute within which other losses count.
             let is_repeated = self.last_caused.replace(now).is_some_and(|last| idle - last < CALM_AFTER);
             if self.safe_mode.is_none() {
@@ -189,6 +206,17 @@ mod tests {
             }
             assert_eq!(device.total(), 5);
         }
+    }
+
+    #[test]
+    fn a_linked_kernel_that_ends_its_check_ends_linking_and_does_not_use_up_safe_mode() {
+        const LINKED: Option<Cause> = Some(Cause::LinkedKernel);
+        let failures = [(KILL, 0), (LINKED, 1), (FAULT, 2), (FAULT, 3)];
+        assert_eq!(states(Setting::Auto, &failures), ["normal", "normal", "kernel_fault", "suspect"]);
+        let (mut device, failure) = (Supervision::new(Setting::Off), Failure::new(Cause::LinkedKernel, "why"));
+        assert!(device.covers(&failure) && device.link_failure().is_none());
+        device.fail(&failure, at(0), at(0));
+        assert!(!device.covers(&failure) && device.link_failure() == Some("why"));
     }
 
     #[test]

@@ -65,6 +65,17 @@ fn a_gpu_that_fails_its_first_check_is_tried_once_in_safe_mode_and_no_peer_is_bl
 }
 
 #[test]
+fn a_gpu_whose_linked_kernel_faults_is_told_so_and_tried_again_before_safe_mode() {
+    let linked = r#"printf '{"fault":{"cause":"linked_kernel","text":"an illegal address"}}' >&0"#;
+    let script = format!(
+        "if [ \"${LINK_FAILURE_VARIABLE}\" = 'an illegal address' ]; then {FAILS_ITS_CHECK}; else {linked}; fi"
+    );
+    let outcome = first_start("auto", &script, 0);
+    assert_eq!(outcome.starts, ["auto", "auto", "on"]);
+    assert_eq!(outcome.suspects["gpu-0"], "2 + 2 gave 5 (in safe mode because of: 2 + 2 gave 5)");
+}
+
+#[test]
 fn a_first_start_that_safe_mode_does_not_cover_ends_the_node() {
     for (setting, script, starts, cause) in [
         ("auto", "kill -9 $$", 1, "SIGKILL"),

@@ -1,10 +1,9 @@
-//! Budgets for the kernel of `hop` and for the start kernel, with NVRTC 13.0 for sm_90.
+//! Budgets for the kernel of `hop`, with NVRTC 13.0 for sm_90.
 
 use std::path::Path;
 use std::process::Command;
 
-use ringfleet_gpu::cuda::compile::{measure, nvrtc_version};
-use ringfleet_gpu::cuda::start;
+use ringfleet_gpu::cuda::compile::nvrtc_version;
 use ringfleet_gpu::cuda::types::device_types;
 use ringfleet_kernels::source::MAIN_NAME;
 use ringfleet_kernels::{Arch, Geometry, Unit, Variant};
@@ -27,9 +26,6 @@ const HOP_LIMITS: [(&str, u64); 12] = [
     ("round.path.local_loads", 8),
     ("round.path.local_stores", 8),
 ];
-
-/// The driver reserves this for each of the 270,336 threads that an H200 can hold.
-const START_STACK_BYTES_MAX: u64 = 8 << 10;
 
 fn require_the_compiler_of_the_budgets() {
     assert_eq!(nvrtc_version().expect("NVRTC is installed"), (13, 0), "run this with `.ci/run --full archs`");
@@ -95,18 +91,4 @@ fn full_archs_planted_local_accesses_break_the_budget() {
     for name in local.filter(|name| name.ends_with("_bytes") || name.contains(".local_")) {
         assert!(over.contains(&name), "{name} is not among {over:?}");
     }
-}
-
-#[test]
-#[ignore = "full tier: archs"]
-fn full_archs_the_start_kernel_keeps_its_budget_of_stack() {
-    require_the_compiler_of_the_budgets();
-    let mut types = device_types(&ringfleet_actors::types()).expect("shipped types have device code");
-    types.retain(start::takes);
-    let resources =
-        measure(&Unit::portable(HOPPER, &types).expect("possible")).unwrap_or_else(|error| panic!("{error}"));
-    println!("{resources:?}");
-    // The lower limit shows that the figure includes the handlers: each has its state on the stack.
-    let largest_state = types.iter().map(|ty| u64::from(ty.state_bytes)).max().expect("there are lane types");
-    assert!((largest_state..=START_STACK_BYTES_MAX).contains(&resources.stack_bytes), "{resources:?}");
 }

@@ -76,18 +76,6 @@ fn the_kernel_compiles_for_hopper() {
     assert!(compile(&unit(&types, 9)).unwrap_or_else(|error| panic!("{error}")).starts_with(b"\x7fELF"));
 }
 
-/// Fails where device code takes a size for a constant that a portable kernel reads at run time. The front end is enough to show that.
-#[test]
-#[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
-fn the_portable_kernel_compiles() {
-    let mut types = device_types(&ringfleet_actor::types![ringfleet_actors::sums::Sums]).expect("it has device code");
-    let bytes = DeviceType { max_sends: 1, ..types[0].clone() }.send_buffer_bytes();
-    types[0].text.push_str(&format!("static_assert(sizeof(Outgoing) == {bytes}, \"the host's size of a send\");\n"));
-    let mut unit = Unit::portable(Arch { major: 8, minor: 6 }, &types).expect("possible");
-    unit.options[0] = "-arch=compute_86".into();
-    assert!(compile_to_ptx(&unit).unwrap_or_else(|error| panic!("{error}")).contains("ringfleet_sizes"));
-}
-
 /// Fails where device code uses an intrinsic of sm_80. Only ptxas checks inline assembly, so this looks for the known instructions.
 #[test]
 #[cfg_attr(not(nvrtc), ignore = "needs NVRTC: set RINGFLEET_REQUIRE_NVRTC=1")]
@@ -100,15 +88,6 @@ fn only_the_kernel_of_a_t4_does_without_the_instructions_of_ampere() {
         ["redux.sync", "cp.async"].map(|instruction| ptx.contains(instruction))
     };
     assert_eq!([has("compute_75"), has("compute_80")], [[false; 2], [true; 2]]);
-}
-
-#[test]
-#[ignore = "full tier: archs"]
-fn full_archs_portable_kernels_of_the_shipped_types_compile() {
-    for (major, minor) in [(7, 5), (8, 0), (8, 6), (9, 0), (10, 0), (12, 0)] {
-        let unit = Unit::portable(Arch { major, minor }, &shipped()).expect("possible");
-        assert!(compile(&unit).unwrap_or_else(|error| panic!("sm_{major}{minor}: {error}")).starts_with(b"\x7fELF"));
-    }
 }
 
 #[test]

@@ -3,5 +3,6 @@
 mod differential;
 mod nvrtc;
 mod nvrtc_budget;
+mod nvrtc_linked;
 mod nvrtc_scoring;
 mod nvrtc_shipped;

@@ -1,11 +1,9 @@
 //! `ringfleet doctor`: what this machine has for GPUs, what is missing, and how to get it.
 
 use clap::Args;
-use ringfleet_actor::TypeRegistry;
 use ringfleet_gpu::cuda::doctor::{Asked, Report, State};
 use ringfleet_gpu::cuda::look::diagnose;
 use ringfleet_gpu::cuda::prebuilt;
-use ringfleet_gpu::cuda::types::runnable;
 
 use super::self_test::{self, SelfTestArgs};
 use crate::app::App;
@@ -32,8 +30,7 @@ pub fn run(app: &App, args: &DoctorArgs) -> CtlResult {
     let asked = Asked { gpus: args.devices.gpus(), nvshmem: args.fabric == Fabric::Nvshmem };
     let failed = |error| CtlError::failed("checking this machine", error);
     let mut report = diagnose(&asked).map_err(failed)?;
-    let types = || runnable(TypeRegistry::new(app.types.iter().copied()).unwrap_or_default().iter());
-    prebuilt::judge(&mut report, &prebuilt::folder(), types).map_err(failed)?;
+    prebuilt::judge(&mut report, &prebuilt::folder()).map_err(failed)?;
     report.findings.extend(crate::udp_buffers::check());
     if args.test.self_test && report.is_well() {
         return self_test::run(app, &args.test, (&args.devices, args.fabric), &report, &table(&report));

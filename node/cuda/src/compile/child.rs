@@ -1,7 +1,7 @@
-//! Runs NVRTC in a child process with a deadline, so that a compiler that crashes or hangs costs one build and not the device (C9).
+//! Runs NVRTC or the linker in a child process with a deadline, so that a compiler that crashes or hangs costs one build and not the device (C9).
 //!
 //! The child is this executable again. A constructor takes it over before `main`, so this works whatever `main` is: a user's or a test
-//! harness. Its standard input is a file in memory, which holds the unit and afterwards the cubin or the error. So no pipe can fill.
+//! harness. Its standard input is a file in memory, which holds the job and afterwards the cubin or the error. So no pipe can fill.
 #![allow(unsafe_code)]
 
 use std::ffi::c_void;
@@ -16,7 +16,9 @@ use ringfleet_env::{Clock, SystemClock};
 use ringfleet_kernels::Unit;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
+use serde::{Deserialize, Serialize};
 
+use super::{Cancel, linker};
 use crate::error::CudaError;
 
 const LIMIT_VARIABLE: &str = "RINGFLEET_GPU_COMPILE_SECONDS";
@@ -29,6 +31,25 @@ const REFUSED: i32 = 3;
 const LOOK: Duration = Duration::from_millis(10);
 /// The most that one look counts: while this process was stopped, the child probably was too.
 const LOOK_MAX: Duration = Duration::from_secs(1);
+
+/// What the child is to do: one line of JSON. The objects of a link follow that line.
+#[derive(Serialize, Deserialize)]
+enum Job {
+    Compile { main: String, headers: Vec<(String, String)>, options: Vec<String> },
+    Link { lengths: Vec<usize>, options: Vec<String> },
+}
+
+impl Job {
+    fn execute(self, mut objects: &[u8]) -> Result<Vec<u8>, CudaError> {
+        match self {
+            Self::Compile { main, headers, options } => super::compile(&Unit { main, headers, options }),
+            Self::Link { lengths, options } => {
+                let objects: Vec<_> = lengths.iter().filter_map(|length| objects.split_off(..*length)).collect();
+                linker::link(&objects, &options).map(|(cubin, _)| cubin)
+            }
+        }
+    }
+}
 
 #[used]
 #[unsafe(link_section = ".init_array")]
@@ -49,8 +70,10 @@ fn serve() -> io::Result<i32> {
     // If memory runs out, the kernel should pick this process and not the device's.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let mut file = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let (main, headers, options) = serde_json::from_slice(&read_all(&mut file)?)?;
-    let (code, answer) = match super::compile(&Unit { main, headers, options }) {
+    let input = read_all(&mut file)?;
+    let mut parts = input.splitn(2, |byte| *byte == b'\n');
+    let job: Job = serde_json::from_slice(parts.next().unwrap_or_default())?;
+    let (code, answer) = match job.execute(parts.next().unwrap_or_default()) {
         Ok(cubin) => (0, cubin),
         Err(CudaError::Compile { log }) => (REFUSED, log.into_bytes()),
         Err(error) => (REFUSED, error.to_string().into_bytes()),
@@ -97,28 +120,44 @@ fn is_in_executable() -> bool {
 }
 
 /// As [`super::compile`]. A crash or a missed deadline is a [`CudaError::Compile`].
-pub(super) fn compile(unit: &Unit) -> Result<Vec<u8>, CudaError> {
-    if !is_in_executable() {
-        return super::compile(unit);
-    }
+pub(super) fn compile(unit: &Unit, cancel: &Cancel) -> Result<Vec<u8>, CudaError> {
     super::check_version()?;
+    let Unit { main, headers, options } = unit.clone();
+    execute(Job::Compile { main, headers, options }, &[], cancel)
+}
+
+/// The same for the cubin of relocatable objects.
+pub(crate) fn link(objects: &[&[u8]], options: &[String], cancel: &Cancel) -> Result<Vec<u8>, CudaError> {
+    let lengths = objects.iter().map(|object| object.len()).collect();
+    execute(Job::Link { lengths, options: options.to_vec() }, &objects.concat(), cancel)
+}
+
+fn execute(job: Job, objects: &[u8], cancel: &Cancel) -> Result<Vec<u8>, CudaError> {
+    let cancelled = || CudaError::Compile { log: "the build was cancelled".into() };
+    if cancel.is_cancelled() {
+        return Err(cancelled());
+    }
+    if !is_in_executable() {
+        return job.execute(objects);
+    }
     let limit = limit()?;
     let _range = crate::nvtx::Range::begin("compile");
-    let log = match run(unit, limit) {
+    let log = match run(&job, objects, limit, cancel) {
         Ok(Some((status, cubin))) if status.success() => return Ok(cubin),
         Ok(Some((status, log))) if status.code() == Some(REFUSED) => String::from_utf8_lossy(&log).into_owned(),
         Ok(Some((status, _))) => format!("the compiler crashed ({status})"),
+        Ok(None) if cancel.is_cancelled() => return Err(cancelled()),
         Ok(None) => format!("the compiler did not finish within {} s ({LIMIT_VARIABLE})", limit.as_secs()),
         // No child can be started or waited for, as at a limit on processes. An unguarded build is better than none.
-        Err(_) => return super::compile(unit),
+        Err(_) => return job.execute(objects),
     };
     Err(CudaError::Compile { log })
 }
 
-/// How the child ended and what it left in the file; `None` if it was late. The child dies with the calling thread.
-fn run(unit: &Unit, limit: Duration) -> io::Result<Option<(ExitStatus, Vec<u8>)>> {
+/// How the child ended and what it left in the file; `None` if it was late or cancelled. The child dies with the calling thread.
+fn run(job: &Job, objects: &[u8], limit: Duration, cancel: &Cancel) -> io::Result<Option<(ExitStatus, Vec<u8>)>> {
     let mut file = File::from(memfd_create("ringfleet-unit", MemfdFlags::CLOEXEC)?);
-    file.write_all(&serde_json::to_vec(&(&unit.main, &unit.headers, &unit.options))?)?;
+    file.write_all(&[&serde_json::to_vec(job)?[..], b"\n", objects].concat())?;
     // This path still works after the file has been replaced.
     let mut child = Command::new("/proc/self/exe")
         .arg0("ringfleet-nvrtc")
@@ -126,18 +165,18 @@ fn run(unit: &Unit, limit: Duration) -> io::Result<Option<(ExitStatus, Vec<u8>)>
         .stdin(file.try_clone()?)
         .stdout(Stdio::null())
         .spawn()?;
-    let ended = await_end(&mut child, limit);
+    let ended = await_end(&mut child, limit, cancel);
     if matches!(ended, Ok(None)) {
         let _ = child.kill();
-        let _ = await_end(&mut child, 2 * LOOK_MAX);
+        let _ = await_end(&mut child, 2 * LOOK_MAX, &Cancel::default());
     }
     ended?.map(|status| Ok((status, read_all(&mut file)?))).transpose()
 }
 
-fn await_end(child: &mut Child, mut left: Duration) -> io::Result<Option<ExitStatus>> {
+fn await_end(child: &mut Child, mut left: Duration, cancel: &Cancel) -> io::Result<Option<ExitStatus>> {
     loop {
         let status = child.try_wait()?;
-        if status.is_some() || left.is_zero() {
+        if status.is_some() || left.is_zero() || cancel.is_cancelled() {
             return Ok(status);
         }
         let began = SystemClock.now();
@@ -163,8 +202,8 @@ mod tests {
     #[test]
     fn the_child_of_a_test_binary_answers_instead_of_running_main() {
         assert!(is_in_executable());
-        let unit = Unit { main: "not C++".into(), headers: Vec::new(), options: Vec::new() };
-        let (status, answer) = run(&unit, LIMIT_DEFAULT).expect("it starts").expect("it ends");
+        let job = Job::Compile { main: "not C++".into(), headers: Vec::new(), options: Vec::new() };
+        let (status, answer) = run(&job, &[], LIMIT_DEFAULT, &Cancel::default()).expect("it starts").expect("it ends");
         let answer = String::from_utf8_lossy(&answer);
         assert_eq!(status.code(), Some(REFUSED), "{answer}");
         assert!(answer.contains("error") || answer.contains("libnvrtc"), "{answer}");

@@ -17,8 +17,10 @@ use ringfleet_device::profile::HostPhase;
 use ringfleet_kernels::layout::DevicePage;
 
 use super::CudaEngine;
-use crate::code::Made;
+use crate::code::{Made, Tier};
 use crate::error::CudaError;
+use crate::kernel::Loaded;
+use crate::trial::{StartCheck, Trial};
 use crate::{peers, port};
 
 /// How long the control thread spins for a state to end. Most end sooner, and a sleep would lengthen the pause.
@@ -52,7 +54,7 @@ pub(super) struct Pause {
 /// The outcome of a pause. After an error in it the device goes on as it was.
 #[derive(Debug)]
 pub enum Changed {
-    /// A line for the log, or why the new code did not load.
+    /// A line for the log, or why the new code did not load or failed its check.
     Swapped(Result<String, CudaError>),
     /// The rings with a peer are closed.
     Closed {
@@ -154,30 +156,50 @@ impl CudaEngine {
         (0..self.workers()).all(|worker| port::tables_seen(&self.resident.memory, WorkerIndex(worker)) == version)
     }
 
+    /// Loads a kernel and has it checked. A module cannot be loaded beside a running kernel, so the check is part of the pause.
+    fn load_checked(&mut self, made: &Made) -> Result<(Loaded, Option<StartCheck>), CudaError> {
+        let (gpu, geometry, is_linked) = (&self.resident.gpu, self.resident.geometry, made.tier == Tier::Linked);
+        let loaded = Loaded::new(gpu, &geometry, &made.cubin)?;
+        let (cubin, types, has_probe) = (&made.cubin, &made.code, made.tier != Tier::Optimised);
+        let trial = Trial { gpu, geometry, cubin, types, has_probe, is_linked, is_swap: true };
+        Ok((loaded, self.checker.as_mut().map(|checker| checker.check(trial)).transpose()?))
+    }
+
     /// State, rings, spills, timers and what has been promised stay in device memory (`end_worker` in `device/worker.cuh`).
-    fn swap(&mut self, Made { types, cubin, hurried }: Made, began_ns: u64) -> Result<Changed, CudaError> {
+    fn swap(&mut self, made: Made, began_ns: u64) -> Result<Changed, CudaError> {
         let ended_ns = self.clock.monotonic_ns();
-        let replaced = self.resident.replace(&cubin);
-        if replaced.is_ok() {
-            self.tables.load(&types);
-            self.code.set_loaded(types, hurried);
-        } else {
-            let broken = self.code.fail(&types);
-            self.tables.give_up(&broken);
-        }
+        let replaced = match self.load_checked(&made) {
+            Ok((loaded, check)) => {
+                self.resident.adopt(loaded);
+                self.tables.load(&made.types);
+                self.code.set_loaded(made.types, made.tier);
+                Ok(check)
+            }
+            Err(error) => {
+                let broken = self.code.refuse(&made.types, made.tier, &error);
+                self.tables.give_up(&broken);
+                Err(error)
+            }
+        };
         self.resume()?;
         let paused_ns = self.clock.monotonic_ns().saturating_sub(began_ns);
         self.changes.count += u64::from(replaced.is_ok());
-        // Also where the new code did not load: the old one stood still for it.
+        // Also where the new code was refused: the old one stood still for it.
         self.changes.standstill_ns += paused_ns;
-        self.changes.hurried = hurried;
-        Ok(Changed::Swapped(replaced.map(|()| {
+        self.changes.hurried = self.code.is_hurried();
+        Ok(Changed::Swapped(replaced.map(|check| {
+            let tier = match made.tier {
+                Tier::Optimised => "",
+                Tier::Linked => " (linked build)",
+                Tier::Unoptimised => " (fast-compile build)",
+            };
+            let check = check.map(|check| format!("; check {} in {} ms", check.verdict.as_str(), check.took_ms));
             format!(
-                "kernel swapped, now running {}{}; paused for {} us, {} of them waiting for workers to stop",
+                "kernel swapped, now running {}{tier}; paused for {} us, {} of them waiting for workers to stop{}",
                 self.code.names().join(", "),
-                if hurried { " (fast-compile build)" } else { "" },
                 paused_ns / 1000,
                 ended_ns.saturating_sub(began_ns) / 1000,
+                check.unwrap_or_default(),
             )
         })))
     }

@@ -36,7 +36,9 @@ struct Header {
     hurried: u32,
     changes: u64,
     standstill_ns: u64,
-    _device: [u32; 26],
+    /// Device process: whether linking has failed.
+    link_fallback: u32,
+    _device: [u32; 25],
 }
 
 /// An entry of the table of actors: a set, of which there is no number 0, above so many bits of count.
@@ -310,6 +312,7 @@ impl SharedMap {
         self.header64(offset_of!(Header, changes)).store(changes.count, Ordering::Relaxed);
         self.header64(offset_of!(Header, standstill_ns)).store(changes.standstill_ns, Ordering::Relaxed);
         self.word(offset_of!(Header, hurried)).store(changes.hurried.into(), Ordering::Relaxed);
+        self.word(offset_of!(Header, link_fallback)).store(changes.link_fallback.into(), Ordering::Relaxed);
     }
 
     /// Agent: the last copy of them.
@@ -319,6 +322,7 @@ impl SharedMap {
             count: self.header64(offset_of!(Header, changes)).load(Ordering::Relaxed),
             standstill_ns: self.header64(offset_of!(Header, standstill_ns)).load(Ordering::Relaxed),
             hurried: self.word(offset_of!(Header, hurried)).load(Ordering::Relaxed) != 0,
+            link_fallback: self.word(offset_of!(Header, link_fallback)).load(Ordering::Relaxed) != 0,
         }
     }
 }
@@ -383,7 +387,7 @@ mod tests {
         }
         assert_eq!(ours.read_handled(), actors(&[(7, 9)]));
         assert_eq!(ours.read_actors().len(), SETS_COUNTED, "no more than there is room for");
-        let changes = CodeChanges { count: 3, standstill_ns: 1 << 40, hurried: true };
+        let changes = CodeChanges { count: 3, standstill_ns: 1 << 40, hurried: true, link_fallback: true };
         theirs.write_changes(&changes);
         assert_eq!((ours.read_changes(), ours.read_counters(WorkerIndex(1))), (changes, counters));
     }

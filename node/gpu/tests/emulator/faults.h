@@ -40,6 +40,7 @@ struct Rule {
             {"slow-handler", "ms", "kind"}, {"wrong-result", "", "kind of"}, {"block-call", "call", "ms"},
             {"fail-call", "call", "code"},  {"compiler-hangs", "", "ms"},    {"compiler-crashes", "", ""},
             {"compiler-fails", "", ""},     {"free-memory", "mib", ""},      {"stack", "bytes", ""},
+            {"linker-fails", "", ""},
         };
         const std::vector<Text> words = split(line, ' ');
         name = words[0];
@@ -77,7 +78,7 @@ struct Rule {
         for (const Text &condition : split(text("if"), ',')) {
             const bool negated = condition[0] == '!';
             const Text fact = condition.substr(negated);
-            if (!lists("hot timing prebuilt clusters stealing optional fast optimised wide tables running", fact))
+            if (!lists("hot timing prebuilt clusters stealing optional fast optimised linked wide tables running", fact))
                 reject("unknown condition " + fact);
             bool holds = facts.count(fact) != 0;
             if (fact == "optional")
@@ -142,7 +143,7 @@ Facts facts_of(const std::set<Text> &options) {
     const auto has = [&](const Text &prefix) {
         return std::any_of(options.begin(), options.end(), [&](const Text &option) { return option.rfind(prefix, 0) == 0; });
     };
-    Facts facts = {has("-Ofc=max") ? "fast" : "optimised"};
+    Facts facts = {has("-DRF_LINKED=1") ? "linked" : has("-Ofc=max") ? "fast" : "optimised"};
     if (!has("-DRF_HOT=0")) facts.insert("hot");
     if (!has("-DRF_TIMING=0")) facts.insert("timing");
     if (has("-DRF_PEERS_CAP=")) facts.insert("prebuilt");

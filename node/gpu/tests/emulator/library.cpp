@@ -1,5 +1,5 @@
-// libcuda.so, libnvrtc.so and NVSHMEM (nvshmem.h) in one, whose GPUs are CPUs: as much of each as Ringfleet calls. A "cubin" is a library for the CPU, made by the
-// C++ compiler from the same device code with gpu.h in CUDA's place.
+// libcuda.so, libnvrtc.so, libnvJitLink.so and NVSHMEM (nvshmem.h) in one, whose GPUs are CPUs: as much of each as Ringfleet calls. A "cubin" is a library for the CPU, made by the
+// C++ compiler from the same device code with gpu.h in CUDA's place. A relocatable one is an object file.
 #include <atomic>
 #include <chrono>
 #include <condition_variable>
@@ -127,17 +127,6 @@ void log_call(const Text &line) {
     if (const char *log = std::getenv("RINGFLEET_EMULATED_LOG")) append(log, line);
 }
 
-// Logs a build. If there is a file LOG.allowed, the n-th build waits until that holds a number of at least n.
-void await_turn(bool in_a_hurry) {
-    const char *log = std::getenv("RINGFLEET_EMULATED_LOG");
-    if (log == nullptr) return;
-    log_call(in_a_hurry ? "compile fast" : "compile optimised");
-    const Text lines = read(log), gate = log + Text(".allowed");
-    int builds = 0;
-    for (size_t at = 0; (at = lines.find("compile ", at)) != Text::npos; at++) builds++;
-    while (access(gate.c_str(), F_OK) == 0 && std::atoi(read(gate).c_str()) < builds) usleep(10000);
-}
-
 Text own_file() {
     Dl_info info;
     dladdr((void *)&own_file, &info);
@@ -168,6 +157,7 @@ constexpr Patch PATCHES[] = {
     {"timing.cuh", "ns_since(times.turn_began_ns[warp])", "(u32)(emulator::warp_ticks() - times.turn_began_ns[warp])"},
     {"timing.cuh", "times.turn_began_ns[warp] = timer_ns()", "times.turn_began_ns[warp] = emulator::warp_ticks()"},
     {"run.cuh", "if (fault == FAULT_NONE) fault = ctx.fault;", "emulator::delay_handler(m.kind); if (fault == FAULT_NONE) fault = ctx.fault;"},
+    {"tokens.cuh", "stage_store(s, j, e);", "words[0] ^= emulator::corrupts(e.kind, is_last); stage_store(s, j, e);"},
     {"ctx.cuh", "both.body = body;", "both.body = body; both.words[0] ^= bytes != 0 && emulator::corrupts(kind, flags & RINGFLEET_FLAG_REPLY);"},
 };
 
@@ -193,6 +183,34 @@ bool skip_past(const Text &text, size_t &at, const Text &wanted) {
     if (found != Text::npos) at = found + wanted.size();
     return found != Text::npos;
 }
+
+// Runs a shell command that makes `out` from these files, and gives that, or nothing. Keeps the result by the hash of all inputs, so that
+// tests which start with an empty kernel cache need not wait for the C++ compiler.
+Text make(const Text &recipe, const std::map<Text, Text> &files, Text &log) {
+    Text inputs = recipe;
+    for (const auto &[name, text] : files) inputs += name + '\0' + text + '\0';
+    const char *chosen = std::getenv("RINGFLEET_EMULATED_CACHE");
+    const Text cache = chosen != nullptr ? chosen : folder() + "/kernels";
+    const Text kept = cache + "/" + std::to_string(std::hash<Text>()(inputs));
+    mkdir(cache.c_str(), 0777);
+    if (access(kept.c_str(), F_OK) != 0) {
+        Text into = kept + "-XXXXXX";
+        if (mkdtemp(into.data()) == nullptr) fail("cannot make a folder in " + cache);
+        for (const auto &[name, text] : files) write(into + "/" + name, text);
+        // The shell holds the lock and stores the result, so a build is neither lost nor repeated if this process ends first.
+        const Text command = "kept='" + kept + "' into='" + into + "'; cd \"$into\" || exit; exec 9>\"$kept.lock\"; flock 9; " +
+                             "[ -e \"$kept\" ] || { { " + recipe + "; } 2>\"$kept.log\" && mv out \"$kept\"; }; rm -r \"$into\"";
+        if (std::system(command.c_str()) != 0) return "";
+    }
+    log = read(kept + ".log");
+    return read(kept);
+}
+
+// One run of the linker.
+struct Link {
+    std::map<Text, Text> objects;
+    Text log, image;
+};
 
 struct Program {
     Text main, log, image;
@@ -236,36 +254,17 @@ struct Program {
                 if (!replace(headers[patch.file], patch.from, patch.to)) fail(patch.file + Text(" no longer has `") + patch.from + "`");
         }
         Text all = "#include \"gpu.h\"\n" + Text(is_ours ? "#include \"memory.cuh\"\n" : "") + main + "\n" + launchers();
-        all += "EMULATOR_API const char emulator_facts[] = \"";
-        for (const Text &fact : facts) all += fact + " ";
-        headers["main.cpp"] = all + "\";\n";
+        // Of the objects of a linked kernel, only the runtime has the facts.
+        if (facts.count("linked") == 0 || !launchers().empty()) {
+            all += "EMULATOR_API const char emulator_facts[] = \"";
+            for (const Text &fact : facts) all += fact + " ";
+            all += "\";\n";
+        }
+        headers["main.cpp"] = all;
         for (auto &[name, text] : headers)
             replace(text, "extern __shared__ __align__(128) unsigned char block_memory[]",
                     "unsigned char *const block_memory = emulator::block->memory");
         for (const char *name : {"gpu.h", "block.h", "launch.h", "scheduler.o"}) headers[name] = read(folder() + "/" + name);
-    }
-
-    // Keeps the result by the hash of all inputs, so that tests which start with an empty kernel cache need not wait for the C++ compiler.
-    bool compile(const Text &options) {
-        Text inputs = options;
-        for (const auto &[name, text] : headers) inputs += name + '\0' + text + '\0';
-        const char *chosen = std::getenv("RINGFLEET_EMULATED_CACHE");
-        const Text cache = chosen != nullptr ? chosen : folder() + "/kernels";
-        const Text kept = cache + "/" + std::to_string(std::hash<Text>()(inputs));
-        mkdir(cache.c_str(), 0777);
-        if (access(kept.c_str(), F_OK) != 0) {
-            Text into = kept + "-XXXXXX";
-            if (mkdtemp(into.data()) == nullptr) fail("cannot make a folder in " + cache);
-            for (const auto &[name, text] : headers) write(into + "/" + name, text);
-            // The shell holds the lock and stores the result, so a build is neither lost nor repeated if this process ends first.
-            const Text command = "kept='" + kept + "' into='" + into + "'; cd \"$into\" || exit; exec 9>\"$kept.lock\"; flock 9; " +
-                                 "[ -e \"$kept\" ] || { { c++" + options + " -I. -c main.cpp && c++ -shared -o out.so main.o scheduler.o; } " +
-                                 "2>\"$kept.log\" && mv out.so \"$kept\"; }; rm -r \"$into\"";
-            if (std::system(command.c_str()) != 0) return false;
-        }
-        log = read(kept + ".log");
-        image = read(kept);
-        return !image.empty();
     }
 };
 
@@ -350,7 +349,11 @@ int nvrtcCreateProgram(Program **to, const char *main, const char *, int count, 
 }
 int nvrtcCompileProgram(Program *program, int count, const char *const *options) {
     const faults::Facts facts = faults::facts_of({options, options + count});
-    await_turn(facts.count("fast") != 0);
+    const bool is_linked = facts.count("linked") != 0;
+    // NVRTC initialises the driver for its own cache.
+    if (std::find(options, options + count, Text("--no-cache")) == options + count) log_call("cuInit by the compiler");
+    const char *object = facts.count("prebuilt") != 0 ? "runtime" : program->headers.size() == 1 ? "table" : "handlers";
+    log_call(Text("compile ") + (is_linked ? object : facts.count("fast") != 0 ? "fast" : "optimised"));
     if (const auto rule = faults::fire("compiler-hangs", facts, current_device)) rule->block();
     if (faults::fire("compiler-crashes", facts, current_device)) {
         std::signal(SIGSEGV, SIG_DFL);
@@ -365,10 +368,12 @@ int nvrtcCompileProgram(Program *program, int count, const char *const *options)
     for (int at = 0; at < count; at++)
         if (std::strncmp(options[at], "-D", 2) == 0) passed += Text(" ") + options[at];
         else if (std::strcmp(options[at], "-arch=sm_75") == 0) passed += " -D__CUDA_ARCH__=750";
-        // Unoptimised, a hundred workers are too slow for the device's timeouts.
-        else if (std::strcmp(options[at], "-Ofc=max") == 0 && multiprocessors() <= 32) passed += " -O0";
+    // Unoptimised, a hundred workers are too slow for the device's timeouts.
+    if (facts.count("optimised") == 0 && multiprocessors() <= 32) passed += " -O0";
     program->translate(facts);
-    return program->compile(passed) ? OK : COMPILATION_FAILED;
+    const Text finish = is_linked ? "mv main.o out" : "c++ -shared -o out main.o scheduler.o";
+    program->image = make("c++" + passed + " -I. -c main.cpp && " + finish, program->headers, program->log);
+    return program->image.empty() ? COMPILATION_FAILED : OK;
 }
 int nvrtcDestroyProgram(Program **program) {
     delete *program;
@@ -399,6 +404,44 @@ int nvrtcGetProgramLog(Program *program, char *to) {
     std::memcpy(to, program->log.c_str(), program->log.size() + 1);
     return OK;
 }
+
+int nvJitLinkCreate(Link **to, unsigned count, const char *const *options) {
+    if (std::find(options, options + count, Text("-no-cache")) == options + count) log_call("cuInit by the linker");
+    *to = new Link;
+    return OK;
+}
+int nvJitLinkAddData(Link *link, int, const char *object, size_t bytes, const char *) {
+    link->objects.emplace(std::to_string(link->objects.size()) + ".o", Text(object, bytes));
+    return OK;
+}
+int nvJitLinkComplete(Link *link) {
+    log_call("link");
+    if (faults::fire("linker-fails", {"linked"}, current_device)) {
+        link->log = "error: injected by the emulator";
+        return COMPILATION_FAILED;
+    }
+    link->objects["scheduler.o"] = read(folder() + "/scheduler.o");
+    link->image = make("c++ -shared -o out *.o", link->objects, link->log);
+    // Ringfleet would build a whole kernel instead, and the test would pass without this one.
+    if (link->image.empty()) fail("linking failed: " + link->log);
+    return OK;
+}
+int nvJitLinkDestroy(Link **link) {
+    delete *link;
+    return OK;
+}
+#define LINK_OUTPUT(name, field)                                                     \
+    int nvJitLinkGet##name##Size(Link *link, size_t *bytes) {                        \
+        *bytes = link->field.size();                                                 \
+        return OK;                                                                   \
+    }                                                                                \
+    int nvJitLinkGet##name(Link *link, char *to) {                                   \
+        std::memcpy(to, link->field.data(), link->field.size());                     \
+        return OK;                                                                   \
+    }
+LINK_OUTPUT(LinkedCubin, image)
+LINK_OUTPUT(ErrorLog, log)
+LINK_OUTPUT(InfoLog, log)
 
 int cuInit(unsigned) {
     settings();
