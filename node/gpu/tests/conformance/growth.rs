@@ -155,9 +155,12 @@ fn a_full_device_refuses_new_keys_holds_a_recovery_back_and_takes_them_when_memo
         rig.restore(shard, &own);
         assert_eq!(offer(&mut rig, &set.tell(new, &mark(1))).len(), 1);
 
+        let handled = rig.device.total().handled;
         rig.submit(Control::Release { shard: ballast, epoch });
         rig.submit(Control::ActorMemory { bytes: every_device::ARENA_BYTES });
         rig.until("room", |rig| offer(rig, &set.tell(new, &mark(1))).is_empty());
+        // A GPU acknowledges a message before the copy of its counters shows it.
+        rig.counts("the new actor's message", |total| total.handled == handled + 1);
         assert_eq!(rig.run(&set.tell_each(&keys, &mark(1)), 12_000), []);
     }
 }
