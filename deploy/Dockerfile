@@ -41,13 +41,15 @@ COPY ringfleet ringfleet-operator /out/bin/
 
 FROM ${BINARIES} AS binaries
 
-# NVIDIA's own wheel is the smallest source of NVRTC. The driver's libraries come from the host.
+# NVIDIA's own wheels are the smallest source of NVRTC and nvJitLink. The driver's libraries come from the host.
 FROM ${PYTHON} AS nvrtc
 ARG NVRTC_VERSION=13.0.88
 RUN python3 -m pip install --no-cache-dir --no-deps --target /wheel "nvidia-cuda-nvrtc==${NVRTC_VERSION}" \
+        "nvidia-nvjitlink==${NVRTC_VERSION}" \
     && mkdir /nvrtc \
     && mv /wheel/nvidia/cu13/lib/libnvrtc.so.* /wheel/nvidia/cu13/lib/libnvrtc-builtins.so.* \
-        /wheel/*.dist-info/licenses/* /nvrtc \
+        /wheel/nvidia/cu13/lib/libnvJitLink.so.* /wheel/nvidia_cuda_nvrtc-*.dist-info/licenses/* /nvrtc \
+    && mv /wheel/nvidia_nvjitlink-*.dist-info/licenses /nvrtc/nvjitlink-licenses \
     && rm -r /wheel
 
 # Of NVSHMEM only the host library and its bootstrap over sockets: the GPUs of a group are in one machine.
@@ -60,7 +62,7 @@ RUN python3 -m pip install --no-cache-dir --no-deps --target /wheel "nvidia-nvsh
         /wheel/*.dist-info/licenses/* /nvshmem \
     && rm -r /wheel
 
-# The kernels that GPUs start with. Building them needs no GPU.
+# The runtimes that GPUs link actor types to. Building them needs no GPU.
 FROM ${BASE} AS kernels
 # As in `ringfleet compile --arch`; empty for all.
 ARG ARCHS=

@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
 # Builds the files of a release for this machine's architecture: an archive of the command, a wheel that carries it too, and SHA256SUMS.
+# Both have the prebuilt runtimes for GPUs.
 #
-# Usage: build.sh [--profile NAME] [--features LIST] [--binary FILE] [--wheel FILE] FOLDER
+# Usage: build.sh [--profile NAME] [--features LIST] [--binary FILE] [--wheel FILE] [--archs LIST] FOLDER
 #   --profile, --features   for Cargo; by default `release`, and avro,grpc,kafka,protobuf
 #   --binary                a `ringfleet` that is built already
 #   --wheel                 a wheel of ctl/python that is built already
+#   --archs                 as for `ringfleet compile --arch`; by default all. pip fetches NVRTC for them
 #
 # Needs binutils, and python3 after `pip install maturin wheel`. FOLDER must be new or empty.
 set -euo pipefail
@@ -14,18 +16,19 @@ fail() {
     exit 2
 }
 
-profile=release features=avro,grpc,kafka,protobuf binary="" wheel=""
+profile=release features=avro,grpc,kafka,protobuf binary="" wheel="" archs=""
 while (($# > 1)); do
     case "$1" in
     --profile) profile=$2 ;;
     --features) features=$2 ;;
     --binary) binary=$(realpath -e "$2") ;;
     --wheel) wheel=$(realpath -e "$2") ;;
+    --archs) archs=$2 ;;
     *) fail "unknown option '$1'" ;;
     esac
     shift 2
 done
-[[ $# == 1 && "$1" != -* ]] || fail "usage: build.sh [--profile NAME] [--features LIST] [--binary FILE] [--wheel FILE] FOLDER"
+[[ $# == 1 && "$1" != -* ]] || fail "usage: build.sh [--profile NAME] [--features LIST] [--binary FILE] [--wheel FILE] [--archs LIST] FOLDER"
 out=$(realpath -m "$1")
 [[ ! -e "$out" || -z "$(ls -A "$out")" ]] || fail "$out is not empty"
 # Before the long build.
@@ -59,6 +62,13 @@ strip -o "$files/ringfleet" "$binary"
 "$binary" completions bash >"$files/completions/ringfleet.bash"
 "$binary" completions zsh >"$files/completions/_ringfleet"
 "$binary" completions fish >"$files/completions/ringfleet.fish"
+# A linker takes objects of its own major version that are no newer than itself, so these are the oldest NVRTC of each wheel extra.
+for nvrtc in nvidia-cuda-nvrtc==13.0.88 nvidia-cuda-nvrtc-cu12==12.9.86; do
+    python3 -m pip install --quiet --disable-pip-version-check --no-deps --target "$scratch/nvrtc" "$nvrtc"
+    library=$(find "$scratch/nvrtc" -name 'libnvrtc.so.*')
+    RINGFLEET_NVRTC=$library RINGFLEET_KERNELS=$files/ringfleet.kernels "$binary" compile ${archs:+--arch "$archs"}
+    rm -r "$scratch/nvrtc"
+done
 # The demo's data is in the binary.
 licenses=(LICENSE kernels/actors/data/wordnet-3.0.LICENSE)
 cp "${licenses[@]}" CHANGELOG.md "$files"
@@ -70,6 +80,7 @@ package=$scratch/wheel/ringfleet-$version
 [[ -d "$package" ]] || fail "$wheel is not of version $version"
 strip "$package"/ringfleet/*.so
 install -D "$files/ringfleet" "$package/ringfleet-$version.data/scripts/ringfleet"
+install -D -m 644 -t "$package/ringfleet-$version.data/data/share/ringfleet/kernels" "$files"/ringfleet.kernels/*
 install -D -m 644 -t "$package/ringfleet-$version.dist-info/licenses" "${licenses[@]}"
 # maturin has seen only the extension. The command may need a newer glibc, and must need no library that manylinux lacks.
 headers=$(objdump -p "$files/ringfleet" "$package"/ringfleet/*.so)

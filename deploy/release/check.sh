@@ -10,7 +10,7 @@ clean_up() {
     rm -rf "$scratch"
 }
 trap clean_up EXIT
-unset RINGFLEET_CONFIG RINGFLEET_CONTEXT PYTHONPATH
+unset RINGFLEET_CONFIG RINGFLEET_CONTEXT RINGFLEET_KERNELS PYTHONPATH
 (cd "$release" && sha256sum --check --strict SHA256SUMS)
 cd "$scratch"
 
@@ -44,6 +44,14 @@ echo "-- the extra for CUDA, and the example"
 sed '/^with /,$d' card.py >actors.py
 venv/bin/python -m ringfleet build actors.py
 env -u LD_LIBRARY_PATH venv/bin/ringfleet check card.rfpk
+echo "-- both commands find their prebuilt runtimes, and link the README's actor to them"
+runtimes=(archive/ringfleet.kernels/*-cuda13.runtime)
+arch=$(basename "${runtimes[0]}" -cuda13.runtime)
+for command in venv/bin/ringfleet archive/ringfleet; do
+    LD_LIBRARY_PATH=$(echo "$scratch"/venv/lib/python*/site-packages/nvidia/cu13/lib) \
+        "$command" compile --arch "$arch" --time card.rfpk | tee compiled
+    grep -q 'up to date' compiled
+done
 "${install[@]}" pandas pyarrow scikit-learn xgboost-cpu
 cp "$repository/ctl/python/examples/scoring.py" .
 time venv/bin/python scoring.py
