@@ -3,6 +3,7 @@
 
 mod architecture;
 mod clients;
+mod doctests;
 mod documents;
 mod full_tier;
 mod gpu_switches;
