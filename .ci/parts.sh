@@ -69,6 +69,10 @@ full_programs() {
 full_archs() {
     disassembler
     ignored archs "$cores" workspace
+    # The budget of registers and spills is that of one compiler, and the emulator brings its own.
+    nvrtc_12
+    workspace test --test programs --test golden --test on_gpu -- --include-ignored --test-threads "$cores" nvrtc full_archs \
+        --skip nvrtc_budget --skip cuda::hardware::emulated
 }
 
 full_emulator() {

@@ -49,22 +49,31 @@ tools() {
     cargo --version
 }
 
-# NVIDIA's run-time compiler, so that all device code is compiled here for every architecture; no GPU and no driver are needed for that.
-# Fetched once (90 MB) and kept beside what cargo builds.
+# nvidia_wheels FOLDER WHEEL...: unpacks the wheels there, once.
+nvidia_wheels() {
+    [[ ! -f "$1/complete" ]] || return 0
+    rm -rf "$1"
+    python3 -m pip install --quiet --disable-pip-version-check --root-user-action=ignore --no-deps --target "$1" "${@:2}"
+    rm -f "$1"/nvidia/*/lib/*.alt.*
+    touch "$1/complete"
+}
+
+# NVIDIA's run-time compiler and linker, so that all device code is built here for every architecture; no GPU and no driver are needed for that.
 nvrtc() {
     local version=13.0.88 folder
-    folder="$target/nvrtc-$version"
-    if [[ ! -f "$folder/complete" ]]; then
-        rm -rf "$folder"
-        mkdir -p "$folder"
-        python3 -m pip install --quiet --disable-pip-version-check --root-user-action=ignore --no-deps --target "$folder" \
-            "nvidia-cuda-nvrtc==$version"
-        rm -f "$folder"/nvidia/cu13/lib/*.alt.*
-        touch "$folder/complete"
-    fi
+    folder="$target/cuda-$version"
+    nvidia_wheels "$folder" "nvidia-cuda-nvrtc==$version" "nvidia-nvjitlink==$version"
     export LD_LIBRARY_PATH="$folder/nvidia/cu13/lib${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
     export RINGFLEET_REQUIRE_NVRTC=1
-    ls -l "$folder"/nvidia/cu13/lib/libnvrtc.so.13
+    ls -l "$folder"/nvidia/cu13/lib/lib{nvrtc,nvJitLink}.so.13
+}
+
+# Replaces them by the compiler and linker for drivers before 580.
+nvrtc_12() {
+    local version=12.9.86 folder
+    folder="$target/cuda-$version"
+    nvidia_wheels "$folder" "nvidia-cuda-nvrtc-cu12==$version" "nvidia-nvjitlink-cu12==$version"
+    export RINGFLEET_NVRTC="$folder/nvidia/cuda_nvrtc/lib/libnvrtc.so.12"
 }
 
 # Puts NVIDIA's disassembler on the PATH, for the budget of the kernel's plain path.

@@ -158,7 +158,7 @@ copy() {
 # Figures come from release builds. Tests keep their debug assertions, and reuse the build of `cargo test --workspace`.
 build() (
     mkdir -p "$1" && to="$(cd "$1" && pwd)" && cd "$here/../.." || exit 1
-    copy ringfleet build --release
+    copy ringfleet build --release -p ringfleet
     copy cuda_bench build --release -p ringfleet-gpu --example cuda_bench
     copy on_gpu test --workspace --no-run --test on_gpu
     copy gpus,ringfleet-under-test test --workspace --no-run --test gpus
