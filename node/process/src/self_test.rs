@@ -8,7 +8,7 @@ use ringfleet_actor::TypeDescriptor;
 use ringfleet_actor::loaded::ActorType;
 use ringfleet_cuda::ahead::Builds;
 use ringfleet_cuda::trial::CheckVerdict;
-use ringfleet_cuda::{CudaError, prebuilt, sharing, types};
+use ringfleet_cuda::{CudaError, sharing, types};
 use ringfleet_device::Device;
 use ringfleet_env::Clock;
 pub use ringfleet_selftest::{Difference, Evidence, Outcome, Verdict};
@@ -22,11 +22,10 @@ use crate::start_check;
 
 /// Tells a device process to serve the probe types instead of its program's.
 const PROBES_VARIABLE: &str = "RINGFLEET_SELF_TEST_DEVICE";
-/// The path that starts a GPU as a node does, with the program's own start kernel and its start check.
+/// The path that starts a GPU as a node does, with the check of its first kernel.
 const START: &str = "start";
-/// The environment of a path's device. The program's prebuilt kernels have other types, and would each be ignored with a warning.
-const PATH_VARIABLES: [(&str, &str); 3] =
-    [(PROBES_VARIABLE, "1"), (start_check::VARIABLE, "off"), (prebuilt::FOLDER_VARIABLE, "/nonexistent")];
+/// The environment of a path's device.
+const PATH_VARIABLES: [(&str, &str); 2] = [(PROBES_VARIABLE, "1"), (start_check::VARIABLE, "off")];
 /// Enough for every path, and little enough for a GPU that others use.
 const ARENA_BYTES: u64 = 256 << 20;
 /// A device has hung after so long without progress, or after the deadline if that is shorter.
