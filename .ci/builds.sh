@@ -33,7 +33,7 @@ release_files() {
     kafka_build_tools
     wheel_tools
     rm -rf "$1"
-    deploy/release/build.sh --profile dev "$1"
+    deploy/release/build.sh --profile dev --archs sm_90 "$1"
 }
 
 # ignored PART THREADS BUILD CARGO_ARGS...: runs the ignored tests that have full_PART in their path. Fails if there are none.
