@@ -99,27 +99,45 @@ fn sharing(store: &Path) -> impl Fn(&mut LocalConfig) {
     }
 }
 
+fn long_lease(config: &mut LocalConfig) {
+    small(config);
+    config.lease_ms = Some(STEADY_LEASE_MS);
+}
+
 #[test]
-fn deleting_a_set_commits_its_publishes_unless_that_is_forced() {
+fn deleting_a_set_commits_its_publishes() {
     run(async |env| {
-        let cluster = TestCluster::start(
-            &env,
-            BINARY,
-            with_apps(&["nexmark"], |config| {
-                small(config);
-                config.lease_ms = Some(STEADY_LEASE_MS);
-            }),
-        )
-        .await?;
+        let cluster = TestCluster::start(&env, BINARY, with_apps(&["nexmark"], long_lease)).await?;
         declare(&cluster, HOUR_MS, "")?;
         sell(&cluster.session().await?, 3).await?;
         printed(&cluster, "delete sales", 0)?;
         let all = audit(&cluster, &[], 3).await?;
 
         declare(&cluster, HOUR_MS, "")?;
-        sell(&cluster.session().await?, 1).await?;
-        printed(&cluster, "delete sales --force", 0)?;
         audit(&cluster, &all, 3).await?;
+        cluster.stop().await
+    });
+}
+
+#[test]
+fn deleting_a_set_by_force_drops_the_publishes_since_its_last_checkpoint() {
+    run(async |env| {
+        let cluster = TestCluster::start(&env, BINARY, with_apps(&["nexmark"], long_lease)).await?;
+        // The leader asks for a checkpoint when it first sees a group, whatever the interval. A periodic checkpoint shows that this is over.
+        declare(&cluster, 100, "")?;
+        let session = cluster.session().await?;
+        for rounds in 1..=2 {
+            sell(&session, 1).await?;
+            let is_committed = async || Ok(cluster.client.topic(TOPIC, PATIENCE).await?.end == rounds * KEYS);
+            cluster.until("a periodic checkpoint", is_committed).await?;
+        }
+        declare(&cluster, HOUR_MS, "")?;
+        checkpoint(&cluster)?;
+        let all = audit(&cluster, &[], 2).await?;
+
+        sell(&session, 1).await?;
+        printed(&cluster, "delete sales --force", 0)?;
+        audit(&cluster, &all, 2).await?;
         cluster.stop().await
     });
 }
