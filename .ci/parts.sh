@@ -59,7 +59,8 @@ full_workflows() {
 
 full_macros() {
     # The tests compile without clippy, whose warnings would join the errors that they expect.
-    ignored macros "$cores" workspace --config 'target."cfg(all())".runner="env -u RUSTC_WORKSPACE_WRAPPER"'
+    # This key replaces the runner of .cargo/config.toml; Cargo refuses a second one that matches.
+    ignored macros "$cores" workspace --config "target.'cfg(target_os = \"linux\")'.runner='env -u RUSTC_WORKSPACE_WRAPPER'"
 }
 
 full_programs() {
