@@ -97,6 +97,14 @@ def test_failed_handlers_fail_the_upload_and_not_the_other_rows(gateway, new_set
     assert gateway.state(name, "bob") == {"total": 2**63 - 2, "adds": 2}
 
 
+def test_an_upload_into_a_set_that_skips_fails_as_a_load_does_if_over_half_of_its_rows_fault(gateway, new_set):
+    client, name = gateway.flight(), new_set(spec="on_failure: skip")
+    assert put(client, path(name, "Add"), adds([1, 1], 2**63 - 1)) == {"handled": 1, "failed": 1, "failures": []}
+    with pytest.raises(flight.FlightInternalError, match="all 3 rows were sent, and 2 were skipped.*`.skipped`"):
+        put(client, path(name, "Add"), adds([1, 1, 2]))
+    assert gateway.state(name, 2) == {"total": 1, "adds": 1}
+
+
 def test_bad_uploads_send_nothing(start, new_set):
     gateway, name = start("--max-flight-mib=2"), new_set()
     client, good, to = gateway.flight(), adds([1]), path(name, "Add")

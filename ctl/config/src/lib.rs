@@ -7,6 +7,8 @@
 pub mod by_name;
 pub mod config;
 pub mod connect;
+#[doc(hidden)]
+pub mod dead_rows;
 pub mod error;
 #[doc(hidden)]
 pub mod keys;

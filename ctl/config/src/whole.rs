@@ -163,6 +163,13 @@ impl Import {
         let unpacker = unpacker.map_err(|refusal| CtlError::new(Exit::Usage, options.caller.explain(&refusal)))?;
         let session = client.session(*timeout).await;
         let session = session.map_err(|error| CtlError::failed("opening a session", chain(&error)))?;
+        if !options.dry_run {
+            let takes_imports = client.takes_imports(&set.name, *timeout).await;
+            if !takes_imports.map_err(|error| CtlError::new(Exit::Unreachable, format!("{error}; nothing was sent")))? {
+                let cause = "has a shard on a node below data protocol 8, which takes no import; upgrade the nodes first";
+                return Err(refuse(format!("set {} {cause}", set.name)));
+            }
+        }
         if !options.dry_run && !options.replace {
             let mut actors = session.export(set.set_id(), *timeout).map_err(|error| refuse(chain(&error)))?;
             if actors.next().await.map_err(unreadable)?.is_some() {

@@ -51,6 +51,12 @@ pub struct Failure {
 }
 
 impl Summary {
+    /// Whether over half of the messages have failed, which makes a load fail even where the set skips them.
+    #[must_use]
+    pub fn has_dropped_most(&self) -> bool {
+        self.failed > self.handled
+    }
+
     /// As callers see it.
     #[must_use]
     pub fn to_json(&self) -> Value {

@@ -9,6 +9,7 @@ use pyo3::prelude::*;
 use ringfleet_client::{AskError, Client, WhenSlow};
 use ringfleet_config::by_name::{NamedSet, check_topic, explain};
 use ringfleet_config::connect::ConnectOptions;
+use ringfleet_config::dead_rows::DeadRows;
 use ringfleet_config::keys;
 use ringfleet_config::whole::{Caller, Options};
 use ringfleet_records::whole::Consent;
@@ -63,6 +64,11 @@ impl Cluster {
 
     /// Gives up only when nothing was acknowledged for a whole timeout.
     pub async fn flush(&self) -> Result<()> {
+        self.flush_rows(None).await
+    }
+
+    /// The same. Its error names the first dead letter of these rows, if they have one.
+    pub async fn flush_rows(&self, rows: Option<&mut DeadRows>) -> Result<()> {
         loop {
             let acked = self.session.counters().acked;
             match env().timeout(self.timeout, self.session.flush()).await {
@@ -78,11 +84,15 @@ impl Cluster {
         let total = self.session.counters().refused;
         let failed = total.saturating_sub(self.failures_reported.fetch_max(total, Ordering::Relaxed));
         let latest = std::iter::from_fn(|| self.session.poll_failed()).last();
-        let latest = match latest {
-            Some(failure) => keys::mention_failed(&self.session, "; the latest", &failure).await,
-            None => String::new(),
+        if failed == 0 {
+            return Ok(());
+        }
+        let first = if let Some(rows) = rows { rows.refused("; the first").await } else { None };
+        let one = match (first, latest) {
+            (None, Some(latest)) => keys::mention_failed(&self.session, "; the latest", &latest).await,
+            (first, _) => first.unwrap_or_default(),
         };
-        if failed == 0 { Ok(()) } else { Err(Kind::Actor.because(format!("{failed} of the tells failed{latest}"))) }
+        Err(Kind::Actor.because(format!("{failed} of the tells failed{one}")))
     }
 
     async fn queue(

@@ -6,7 +6,7 @@ use arrow_array::{RecordBatch, RecordBatchReader};
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
 use ringfleet_records::arrow::BatchEncoder;
-use ringfleet_records::{Encoder, ErrorKind, Format, Keys, Layout, Loader, Rows, read, whole};
+use ringfleet_records::{Encoder, ErrorKind, Format, Keys, Layout, Loader, RowPlace, Rows, read, whole};
 use serde_json::Value;
 
 use crate::arrow::{self, Stream};
@@ -229,6 +229,11 @@ impl Chunks {
     /// The file that the last rows came from.
     pub fn file(&self) -> Option<&Path> {
         if let Source::Files(loader) = &self.0 { loader.file() } else { None }
+    }
+
+    /// The place of the first of the last `rows`, which follow so many others.
+    pub fn place_of_last(&self, rows: usize, before: u64) -> RowPlace {
+        if let Source::Files(loader) = &self.0 { loader.place_of_last(rows) } else { RowPlace { file: None, before } }
     }
 
     /// What was valid but may not be what the caller meant.

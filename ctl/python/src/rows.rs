@@ -9,6 +9,7 @@ use ringfleet_client::Tell;
 use ringfleet_client::event_time::{END_MS, Fate, Origin, Pacer, Rule, Step, Stored, Supply, Watermarker, Writer};
 use ringfleet_client::rows::{Causes, FailedActors, Tally};
 use ringfleet_config::by_name::NamedSet;
+use ringfleet_config::dead_rows::DeadRows;
 use ringfleet_records::arrow::BatchBuilder;
 use ringfleet_records::{KeyForm, Rows, TimeField};
 
@@ -46,6 +47,7 @@ struct Sender<'a> {
     /// Whether any message may have been queued.
     has_sent: bool,
     tally: Tally,
+    dead: DeadRows,
     warnings: Vec<String>,
 }
 
@@ -85,14 +87,14 @@ pub async fn tell(
         None => None,
     };
     let id = set.id();
-    let tally = Tally::new(&cluster.session, id, kind);
-    let mut sender = Sender { cluster, set, kind, sent: 0, has_sent: false, tally, warnings: Vec::new() };
+    let (tally, dead) = (Tally::new(&cluster.session, id, kind), DeadRows::new(&cluster.session, id, kind));
+    let mut sender = Sender { cluster, set, kind, sent: 0, has_sent: false, tally, dead, warnings: Vec::new() };
     let mut result = send_all(&mut sender, chunks, &mut paced, timing).await;
     // Also after a bad row or a refusal, so that the counts are final.
     let mut is_flushed = false;
     if result.as_ref().err().is_none_or(|error| sender.has_sent && matches!(error.kind, Kind::Invalid | Kind::Refused))
     {
-        let flushed = cluster.flush().await;
+        let flushed = cluster.flush_rows(Some(&mut sender.dead)).await;
         is_flushed = flushed.as_ref().err().is_none_or(|error| matches!(error.kind, Kind::Actor));
         result = match (result, flushed) {
             (Err(Error { kind, message }), Err(more)) => Err(kind.because(format!("{message}; {}", more.message))),
@@ -111,10 +113,12 @@ pub async fn tell(
     // A concurrent flush may have taken the session's report of these.
     let failed = sent.saturating_sub(counts.handled + skipped(&cluster.session, id, &counts.dropped));
     if result.is_ok() && failed > 0 {
-        result = Err(Kind::Actor.because(format!("{failed} of the tells failed")));
+        let first = sender.dead.refused("; the first").await.unwrap_or_default();
+        result = Err(Kind::Actor.because(format!("{failed} of the tells failed{first}")));
     }
+    let first_skipped = sender.dead.skipped("the first").await;
     let late = paced.and_then(|it| it.late).map(|mut it| Batches { schema: it.schema(), batches: vec![it.finish()] });
-    Ok((ended((sent, has_sent), &counts, result, actors, sender.warnings).await, late))
+    Ok((ended((sent, has_sent), &counts, result, actors, (sender.warnings, first_skipped)).await, late))
 }
 
 /// Those of the dead letters that the set has skipped, which are no error of their sender.
@@ -129,7 +133,7 @@ async fn send_all(
     paced: &mut Option<Paced>,
     timing: Option<Timing>,
 ) -> Result<()> {
-    let (mut rows, mut is_first) = (Rows::new(), true);
+    let (mut rows, mut is_first, mut read) = (Rows::new(), true, 0);
     let failure = loop {
         rows.clear();
         let has_more;
@@ -147,6 +151,8 @@ async fn send_all(
             };
         }
         sender.warnings.extend(chunks.take_warnings());
+        sender.dead.note(&rows, read, vec![(0, chunks.place_of_last(rows.len(), read))]);
+        read += rows.len() as u64;
         match paced.as_mut() {
             _ if rows.is_empty() => {}
             Some(paced) => {

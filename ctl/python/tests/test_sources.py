@@ -7,6 +7,7 @@ import signal
 import subprocess
 import time
 import urllib.request
+from datetime import datetime
 
 import pandas as pd
 import pytest
@@ -247,3 +248,36 @@ def test_retention_before_a_take_over_is_an_error_unless_the_history_covers_it(n
     with site.source(when_expired=cause and "skip") as source:
         until(lambda: source.status()["lag"] == 0)
     assert site.total("clicks") == 450 - max(deleted, 50)
+
+
+UNITS = """
+@rf.message
+class Click:
+    at_ms: int
+    seen: datetime
+
+@rf.actor("NAME")
+class Visitor:
+    at_ms: int
+    seen: datetime | None = None
+
+    def on_click(self, m: Click):
+        self.at_ms, self.seen = m.at_ms, m.seen
+"""
+
+
+def test_the_units_of_a_source_convert_its_fields_and_its_event_time(new_site):
+    site = new_site()
+    site.cluster.deploy(load(UNITS.replace("NAME", site.name), datetime=datetime)["Visitor"], reset=True)
+    # Only as microseconds are the third row's 5 ms within the lateness, and the fourth's 5 s beyond it.
+    for key, ms in enumerate([0, 10_000, 9_995, 5_000]):
+        record = {"created": (START + ms) * 1000 + 999, "seen": 86_400.5}
+        site.kafka.produce(site.name, json.dumps(record), str(key), 0)
+    assert site.kafka.flush(60) == 0
+    event_time = {"field": "at_ms", "idle_after": "1s", "lateness": "1s"}
+    options = {"columns": {"at_ms": "created"}, "units": {"created": "us", "seen": "s"}, "event_time": event_time}
+    with site.source(**options) as source:
+        assert has_read(source, 4) == 1
+    rows = site.cluster.export(site.name).to_pandas().sort_values("key")
+    assert (rows.at_ms - START).tolist() == [0, 10_000, 9_995]
+    assert site.cluster.state(site.name, 0)["seen"].replace(tzinfo=None) == datetime(1970, 1, 2, 0, 0, 0, 500_000)

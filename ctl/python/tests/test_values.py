@@ -528,31 +528,28 @@ def test_a_field_that_becomes_optional_keeps_its_value(operator):
         operator.deploy(before["Guest"])
 
 
-ORDERS = """
+PAIRS = """
 @rf.message
-class Order:
-    side: Side
+class Move:
+    ends: rf.Fixed[list[Spot], 2]
+    fee: float = 0.5
 
-@rf.actor("orders")
-class Desk:
-    side: Side
+@rf.actor("pairs")
+class Mover:
+    moves: int
 
-    def on_order(self, m: Order, ctx: rf.Ctx):
-        self.side = m.side
+    def on_move(self, m: Move, ctx: rf.Ctx):
         ctx.reply(m)
 """
 
 
-def test_a_package_without_the_values_of_its_enums_takes_positions_until_it_is_deployed_again(operator, monkeypatch):
-    """Release 3a53b0fc wrote no values."""
-    with monkeypatch.context() as released:
-        released.setattr("ringfleet._compiler.package._add_enum_values", lambda _: None)
-        operator.deploy(load(ORDERS, Side=Side)["Desk"], shards=1)
-    assert operator.ask("orders", 1, "Order", {"side": 1})["side"] == "SELL"
-    operator.deploy(load(ORDERS, Side=Side)["Desk"])
-    assert operator.state("orders", 1)["side"] == "SELL"
-    assert operator.ask("orders", 1, "Order", {"side": 1})["side"] == "BUY"
-    assert json.loads(ctl("ask", "orders", 1, "Order", '{"side": 2}', "-o=json"))["fields"] == {"side": "SELL"}
+def test_the_records_of_an_array_have_their_defaults_and_one_warning_names_all_absent_columns(operator):
+    operator.deploy(load(PAIRS, **NAMES)["Mover"], shards=1)
+    expected = {"ends.0.x": 1.0, "ends.0.y": 9.0, "ends.1.x": 2.0, "ends.1.y": 9.0, "fee": 0.5}
+    assert operator.ask("pairs", 1, "Move", {"ends": [{"x": 1, "y": None}, {"x": 2}]}).fields == expected
+    with pytest.warns(UserWarning) as warned:
+        operator.tell_table("pairs", "Move", pa.table({"key": [1], "ends.0.x": [1], "ends.1.x": [2]}))
+    assert [str(it.message).partition(", so")[0] for it in warned] == ["no column `ends.0.y`, `ends.1.y`, `fee`"]
 
 
 ROUTES = """

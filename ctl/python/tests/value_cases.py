@@ -3,6 +3,7 @@
 import enum
 import math
 from collections import Counter, deque
+from dataclasses import field
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 
@@ -51,9 +52,23 @@ class Point:
     y: int = 9
 
 
+@rf.record
+class Spot:
+    x: rf.f32
+    y: rf.f32 = 9.0
+
+
+@rf.record
+class Trip:
+    at_ms: rf.u32
+    side: Side = Side.SELL
+    tip: rf.u8 | None = 2
+    to: Spot = field(default_factory=lambda: Spot(1.0, 2.0))
+
+
 # The names that the declarations use.
 NAMES = {it.__name__: it for it in (Side, Trend, Mode, Way, Place, Point, Counter, deque, date, datetime, timedelta)}
-NAMES["Word"] = Word
+NAMES |= {"Word": Word, "Spot": Spot, "Trip": Trip}
 
 # For each declaration of a field: what is given, and what `state` then shows.
 CASES = {
@@ -136,8 +151,19 @@ CASES = {
         ({"x": 2**53 + 1, "y": 0}, {"x": 2**53 + 1, "y": 0}),
         (ABSENT, None),
         ({"x": None, "y": 4}, Refused("null is not i64")),
-        ({"x": 3, "y": None}, Refused("no default applies")),
-        ({"x": 3}, Refused("no default applies")),
+        ({"x": 3, "y": None}, {"x": 3, "y": 9}),
+        ({"x": 3}, {"x": 3, "y": 9}),
+        ({"y": 3}, Refused("`x`")),
+    ],
+    "Spot | None": [({"x": None, "y": None}, {"x": NAN, "y": 9.0}), ({"x": 1.0}, {"x": 1.0, "y": 9.0})],
+    "rf.Bounded[list[Spot], 2]": [([{"x": 1, "y": None}, {"x": 2, "y": 0}], [{"x": 1.0, "y": 9.0}, {"x": 2.0, "y": 0.0}])],
+    "rf.Bounded[dict[Side, Spot], 1]": [({"2": {"x": 1.0, "y": None}}, {"SELL": {"x": 1.0, "y": 9.0}})],
+    "tuple[Trip]": [
+        (({"at_ms": "1970-01-01T00:00:02Z"},), ({"at_ms": 2000, "side": "SELL", "tip": 2, "to": {"x": 1.0, "y": 2.0}},)),
+        (
+            ({"at_ms": 5, "side": 1, "tip": None, "to": {"x": 3.0}},),
+            ({"at_ms": 5, "side": "BUY", "tip": None, "to": {"x": 3.0, "y": 9.0}},),
+        ),
     ],
     "tuple[int, int | None] = (1, 2)": [
         ((5, None), (5, None)),

@@ -222,13 +222,7 @@ impl Kind {
             (_, Cell::List(items)) => return self.put_items(cell, &items, time_unit, bytes),
             _ => return Err(cell.misfit(self)),
         };
-        layout.put_members(members, bytes).map_err(|error| {
-            let is_lacking = matches!(&error, MessageError::Missing { .. })
-                || matches!(&error, MessageError::Value { value, .. } if value == "null");
-            let note =
-                if is_lacking { "; no default applies inside an optional value, tuple or container" } else { "" };
-            cell.misfit(format_args!("valid: {error}{note}"))
-        })
+        layout.put_members(members, bytes).map_err(|error| cell.misfit(format_args!("valid: {error}")))
     }
 
     fn put_items(&self, list: &Cell<'_>, items: &[Cell<'_>], time_unit: Option<i128>, bytes: &mut [u8]) -> Fit {

@@ -42,7 +42,7 @@ pub(crate) struct Field {
     end: usize,
     /// Nanoseconds per unit, if the name ends in a unit of time or the user has declared one.
     pub time_unit: Option<i128>,
-    /// The bytes of the default that its message declares.
+    /// The bytes of the default that its message or record declares.
     pub default: Option<Vec<u8>>,
 }
 
@@ -101,7 +101,13 @@ impl Layout {
             });
             field
         };
-        Self::new(composite::gather(record.fields.iter().map(declared).collect()), record.bytes)
+        let mut fields = composite::gather(record.fields.iter().map(declared).collect());
+        for field in &mut fields {
+            let names = field.name.split('.').filter(|step| step.parse::<usize>().is_err());
+            let default_of = |path: &str| ty.field_default(&message.name, &format!("*{path}"));
+            field.kind.set_member_defaults(&Vec::from_iter(names).join("."), &default_of);
+        }
+        Self::new(fields, record.bytes)
     }
 
     /// Of a payload of that message with so many bytes, which an earlier version of the type may have written.

@@ -71,7 +71,7 @@ pub use key::{Key, KeyValue};
 pub use key_syntax::Syntax as KeySyntax;
 pub use keys::{KeyError, KeyForm, Keys};
 pub use layout::Layout;
-pub use load::Loader;
+pub use load::{Loader, RowPlace};
 pub use record::JsonEncoder;
 pub use rows::{Encoder, Rows};
 pub use time::shown as shown_time;

@@ -1,6 +1,7 @@
 //! The rows of several files and folders, as one sequence of messages.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -14,6 +15,30 @@ const DEPTH_MAX: usize = 16;
 /// The logs of tables whose folders also hold files that are no longer part of them.
 const TABLE_LOGS: [(&str, &str); 2] = [("_delta_log", "Delta Lake"), (".hoodie", "Hudi")];
 
+/// Where a row is in its file or table.
+#[derive(Clone, Debug, Default)]
+pub struct RowPlace {
+    /// The file, unless it goes without saying.
+    pub file: Option<Arc<Path>>,
+    /// How many data rows precede it there.
+    pub before: u64,
+}
+
+impl RowPlace {
+    /// The place so many rows further on.
+    #[must_use]
+    pub fn plus(&self, rows: usize) -> Self {
+        Self { file: self.file.clone(), before: self.before + rows as u64 }
+    }
+}
+
+impl fmt::Display for RowPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "row {}", self.before + 1)?;
+        self.file.iter().try_for_each(|file| write!(f, " in {}", shown(file)))
+    }
+}
+
 /// Reads files one after another. Each has its own format and header.
 #[derive(Debug)]
 pub struct Loader {
@@ -25,6 +50,8 @@ pub struct Loader {
     /// How many files have been opened. The last of them is `reader`'s.
     opened: usize,
     reader: Option<Reader>,
+    /// The place of that file's next row.
+    next: RowPlace,
     encoder: Encoder,
     options: Options,
     warnings: Vec<String>,
@@ -56,6 +83,7 @@ impl Loader {
             listed_last: None,
             opened: 0,
             reader: None,
+            next: RowPlace::default(),
             encoder,
             options,
             warnings: Vec::new(),
@@ -73,6 +101,12 @@ impl Loader {
     #[must_use]
     pub fn file(&self) -> Option<&Path> {
         self.files.get(self.opened.checked_sub(1)?).map(PathBuf::as_path)
+    }
+
+    /// The place of the first of the last `rows`, which have all come from one file.
+    #[must_use]
+    pub fn place_of_last(&self, rows: usize) -> RowPlace {
+        RowPlace { file: self.next.file.clone(), before: self.next.before.saturating_sub(rows as u64) }
     }
 
     /// Reads the files at these places of [`Loader::files`], in this order. Call it before the first row is read.
@@ -96,6 +130,7 @@ impl Loader {
             listed_last: None,
             opened: 0,
             reader: None,
+            next: RowPlace::default(),
             encoder: self.encoder.clone(),
             options: Options { whole_lines, ..self.options.clone() },
             warnings: Vec::new(),
@@ -110,7 +145,7 @@ impl Loader {
             match self.reader.as_mut().map(Reader::advance) {
                 Some(Err(error)) if !error.is_of_row() => return Err(self.locate(error)),
                 Some(Ok(false)) | None => self.close(),
-                Some(_) => skipped += 1,
+                Some(_) => (skipped, self.next.before) = (skipped + 1, self.next.before + 1),
             }
         }
         Ok(skipped)
@@ -124,6 +159,7 @@ impl Loader {
         let mut fill = || {
             while reader.advance()? {
                 self.encoder.encode(reader, rows)?;
+                self.next.before += 1;
                 if rows.len() >= rows_max || !reader.is_buffered() {
                     return Ok(true);
                 }
@@ -144,12 +180,12 @@ impl Loader {
         Some((self.opened as f64 - unread) / self.files.len() as f64)
     }
 
-    /// The [warnings](Reader::take_warnings) since the last call. An absent column is named once, for the first file.
+    /// The [warnings](Reader::take_warnings) since the last call. The same absent columns are named once, for the first file.
     pub fn take_warnings(&mut self) -> Vec<String> {
         self.collect_warnings();
         self.warnings.retain(|warning| {
             let is_new =
-                |column: &str| self.defaulted.lock().unwrap_or_else(PoisonError::into_inner).insert(column.to_owned());
+                |list: &str| self.defaulted.lock().unwrap_or_else(PoisonError::into_inner).insert(list.to_owned());
             defaulted_in(warning).is_none_or(is_new)
         });
         std::mem::take(&mut self.warnings)
@@ -158,6 +194,7 @@ impl Loader {
     /// Opens the next file if none is open; `false` if none is left.
     fn open(&mut self) -> Result<bool, Error> {
         if self.reader.is_none() && self.opened < self.files.len() {
+            self.next = RowPlace { file: self.names_files.then(|| self.files[self.opened].as_path().into()), before: 0 };
             self.opened += 1;
             let whole_lines = self.holds_back(self.opened - 1);
             let options = Options { whole_lines, ..self.options.clone() };

@@ -11,7 +11,7 @@ const LISTED_MAX: usize = 24;
 /// Shorter names, such as `x` and `y`, differ by one letter on purpose.
 const MISSPELT_LETTERS_MIN: usize = 4;
 
-const DEFAULTED: &str = "`, so every row gets its default; the columns are ";
+const DEFAULTED: &str = ", so every row gets its default; the columns are ";
 
 pub(crate) fn letters(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
@@ -59,24 +59,25 @@ pub(crate) fn check_spelling(names: &[impl AsRef<str>], column: &Column, wanted:
     }
 }
 
-/// The warning for a column that is replaced by its default throughout.
-pub(crate) fn defaulted(column: &Column, names: &[impl AsRef<str>]) -> String {
-    format!("no column `{}{DEFAULTED}{}", column.name, list(names))
+/// The warning for the columns that are replaced by their defaults throughout, if there are any.
+pub(crate) fn defaulted<'a>(columns: impl Iterator<Item = &'a Column>, names: &[impl AsRef<str>]) -> Option<String> {
+    let absent = Vec::from_iter(columns.map(|column| &column.name));
+    (!absent.is_empty()).then(|| format!("no column {}{DEFAULTED}{}", list(&absent), list(names)))
 }
 
-/// The column that a warning is about, if it is that warning.
+/// The list of the columns that a warning is about, if it is that warning.
 pub(crate) fn defaulted_in(warning: &str) -> Option<&str> {
-    Some(warning.split_once(DEFAULTED)?.0.rsplit_once("no column `")?.1)
+    Some(warning.split_once(DEFAULTED)?.0.rsplit_once("no column ")?.1)
 }
 
-/// That warning for each column that [`bind`] has not found.
+/// That warning for the columns that [`bind`] has not found.
 pub(crate) fn absent<T>(
     names: &[impl AsRef<str>],
     wanted: &[Column],
     positions: &[Option<T>],
 ) -> impl Iterator<Item = String> {
     let absent = wanted.iter().zip(positions).filter(|(column, at)| column.need == Need::Defaulted && at.is_none());
-    absent.map(move |(column, _)| defaulted(column, names))
+    defaulted(absent.map(|(column, _)| column), names).into_iter()
 }
 
 /// The positions of the names that match `column`: the exact ones if there are any, and an alias only if nothing else does.

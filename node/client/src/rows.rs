@@ -1,6 +1,7 @@
 //! Counts what becomes of the rows of a load or a table (C7). A producer has its own count, which outlasts its sessions.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ringfleet_abi::operation::Failure;
@@ -9,9 +10,10 @@ use ringfleet_actor::Fault;
 pub use ringfleet_proto::control::rows::{Causes, LOST, RowCounts, Unsent, add_cause, listed, total};
 
 use crate::client::Client;
+use crate::error::FailedTell;
 use crate::event_time::Fate;
 use crate::rights;
-use crate::session::Session;
+use crate::session::{Nack, Session};
 
 /// Devices report their dead letters to their node every 50 ms, and so after the acknowledgements.
 const FAULTS_HEARD_AFTER: Duration = Duration::from_millis(250);
@@ -36,6 +38,43 @@ impl DeadTells {
             add_cause(&mut causes, reason.map_or("dead_letter", DeadReason::name), *count);
         }
         causes
+    }
+}
+
+/// The NACK of a tell, and the position of its record if a producer has sent it to a node that numbers NACKs.
+type Heard = OnceLock<(Nack, Option<u64>)>;
+
+/// The [`FirstDead`] of a session: their sets, and the first refused and the first skipped tell of each.
+#[derive(Debug, Default)]
+pub(crate) struct DeadWatches(Vec<(SetId, Weak<[Heard; 2]>)>);
+
+impl DeadWatches {
+    pub(crate) fn note(&self, nack: Nack, position: Option<u64>, is_skipped: bool) {
+        for first in self.0.iter().filter(|(set, _)| *set == nack.0.from().set).filter_map(|(_, it)| it.upgrade()) {
+            first[usize::from(is_skipped)].get_or_init(|| (nack, position));
+        }
+    }
+}
+
+/// Keeps the first of a session's tells to one set that become dead letters from now on. A flush takes none away.
+#[derive(Debug)]
+pub struct FirstDead(Arc<[Heard; 2]>);
+
+impl FirstDead {
+    /// Begins to watch.
+    #[must_use]
+    pub fn new(session: &Session, set: SetId) -> Self {
+        let (first, mut state) = (Arc::default(), session.shared.lock());
+        state.dead_watches.0.retain(|(_, it)| it.strong_count() > 0);
+        state.dead_watches.0.push((set, Arc::downgrade(&first)));
+        Self(first)
+    }
+
+    /// The first that the set has skipped, or the first other one. A producer's comes with its position, if that is known.
+    #[must_use]
+    pub fn get(&self, session: &Session, is_skipped: bool) -> Option<(FailedTell, Option<u64>)> {
+        let (nack, position) = *self.0[usize::from(is_skipped)].get()?;
+        Some((session.failed_tell(nack)?, position))
     }
 }
 

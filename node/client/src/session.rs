@@ -34,7 +34,7 @@ use crate::operations::Sites;
 use crate::producer::feed::Feed;
 use crate::recent_texts::RecentTexts;
 use crate::recovery::{Recovered, Recoveries};
-use crate::rows::DeadTells;
+use crate::rows::{DeadTells, DeadWatches};
 use crate::single::Waiter;
 use crate::streams::Registered;
 use crate::turns::Lookups;
@@ -178,6 +178,9 @@ pub(crate) struct Shared {
     pub(crate) progress: Notify,
 }
 
+/// The NACK of a tell, its reason, and the node's protocol if that is too old.
+pub(crate) type Nack = (Envelope, DeadReason, Option<u16>);
+
 /// Everything under one lock, held for a few instructions and never across a wait.
 #[derive(Debug, Default)]
 pub(crate) struct State {
@@ -215,9 +218,9 @@ pub(crate) struct State {
     pub(crate) types: Vec<Arc<TypeReport>>,
     pub(crate) sites: Sites,
     lost: VecDeque<ChannelLost>,
-    /// The NACK, its reason, and the node's protocol if that is too old.
-    failed: VecDeque<(Envelope, DeadReason, Option<u16>)>,
+    failed: VecDeque<Nack>,
     pub(crate) dead: DeadTells,
+    pub(crate) dead_watches: DeadWatches,
     /// By set: the channels that broke because their shard had lost its state.
     pub(crate) state_losses: HashMap<SetId, u64>,
     /// Messages lost since the last flush, and the first report.
@@ -436,7 +439,11 @@ impl Session {
     /// The next tell that became a dead letter, if there is one. The latest 1,024 are kept; [`Counters::refused`] counts all.
     #[must_use]
     pub fn poll_failed(&self) -> Option<FailedTell> {
-        let (nack, reason, old_protocol) = self.shared.lock().failed.pop_front()?;
+        let nack = self.shared.lock().failed.pop_front()?;
+        self.failed_tell(nack)
+    }
+
+    pub(crate) fn failed_tell(&self, (nack, reason, old_protocol): Nack) -> Option<FailedTell> {
         let (actor, (_, body)) = (self.shared.asked(nack.from()), nack.as_verdict()?);
         let fault = if reason == DeadReason::HandlerFailed { body.fault } else { 0 };
         Some(FailedTell { actor, kind: body.kind, reason, fault, site: nack.fault_site(), old_protocol })
@@ -635,12 +642,14 @@ impl Shared {
             _ if body.fault == FAULT_STAMP_AHEAD => DeadReason::StampAhead,
             _ => DeadReason::BadMessage,
         };
-        let is_repeated = self.is_repeated_failure(answer);
+        let (position, is_repeated) = self.failed_record(answer).map_or((None, false), |it| (Some(it.0), it.1));
+        let nack = (*answer, reason, old_protocol.filter(|_| reason == DeadReason::BadMessage));
         let is_skipped = reason == DeadReason::HandlerFailed && self.skips(answer.from().set);
         let (actor, mut state) = (answer.from(), self.lock());
         if !is_repeated {
             state.dead.note(actor.set, body.kind, reason, failed.count);
         }
+        state.dead_watches.note(nack, position, is_skipped);
         // Only the latest of them is known to be skipped.
         let refused = failed.count.saturating_sub(is_skipped.into());
         if is_skipped && refused == 0 && failed.undelivered == 0 {
@@ -650,7 +659,8 @@ impl Shared {
         if state.failed.len() == LOST_EVENTS_MAX {
             state.failed.pop_front();
         }
-        state.failed.push_back((*answer, reason, old_protocol.filter(|_| reason == DeadReason::BadMessage)));
+        state.failed.push_back(nack);
+        state.dead_watches.note(nack, position, false);
         // The other reasons are the application's own; these are a loss.
         if failed.undelivered > 0 {
             let index = state.route(actor.set).ok().and_then(|route| route.keys.shard_of(route.shards, actor.key));

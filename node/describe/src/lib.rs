@@ -14,6 +14,7 @@ use ringfleet_control::tables::{TableSchema, TableShape};
 use ringfleet_control::{FieldReport, LargeField, MessageReport, Scalar, Shape, TopicReport, TypeReport, TypedField};
 use ringfleet_ir::floats::Format;
 use ringfleet_ir::package::Package;
+use ringfleet_ir::program::{Operand, Stmt, StmtKind, Value};
 
 pub use self::skipped::skipped_part;
 pub use self::succession::{Candidate, Successor};
@@ -77,7 +78,7 @@ pub fn report_of(whole: &ActorType) -> TypeReport {
     report
 }
 
-/// Notes the defaults of a message's fields, and the values of its enums.
+/// Notes the defaults of a message's fields and of their members, and the values of its enums.
 fn note_declarations(package: &Package, kind: &KindDescriptor, report: &mut TypeReport) {
     fn find_enums(ty: &FieldType, found: &mut Vec<FieldType>) {
         match ty {
@@ -100,6 +101,26 @@ fn note_declarations(package: &Package, kind: &KindDescriptor, report: &mut Type
             }
         }
     });
+    for (path, default) in member_defaults(package, kind.name) {
+        // The mark keeps it apart from a flattened field's share in the default of a whole optional value.
+        report.set_field_default(kind.name, &format!("*{path}"), default);
+    }
+}
+
+/// The path and default of each member of an optional value, tuple or container that declares one.
+///
+/// Each is a function `MESSAGE::member` that nothing calls, and that sets two variables: to the default, and to the path.
+fn member_defaults<'a>(package: &'a Package, message: &str) -> Vec<(&'a str, &'a [u8])> {
+    let (program, name) = (&package.program, format!("{message}::member"));
+    let constant = |stmt: &Stmt| match stmt.kind {
+        StmtKind::Set { value: Value::Use(Operand::Const(at)), .. } => Some(&program.consts[at as usize].bytes[..]),
+        _ => None,
+    };
+    let notes = program.functions.iter().filter(|it| it.name == name);
+    Vec::from_iter(notes.filter_map(|it| match &it.blocks.first()?[..] {
+        [default, path] => str::from_utf8(constant(path)?).ok().zip(constant(default)),
+        _ => None,
+    }))
 }
 
 /// Each declared value of an enum with its variant's number, unless the two are the same.

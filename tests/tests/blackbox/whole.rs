@@ -1,9 +1,10 @@
 //! A whole export goes back into any set of its type with every bit, and what cannot is refused by name.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use anyhow::{Context as _, Result, ensure};
-use ringfleet::local::LocalConfig;
+use ringfleet::local::{Host, LocalConfig};
 use ringfleet_abi::{ActorId, Failure};
 use ringfleet_actor::event_time::{Alarm, Watermark};
 use ringfleet_actor::floats::F16;
@@ -425,6 +426,27 @@ fn text_keys_and_wide_states_come_back_and_a_client_may_not_import() {
         session.import(ActorId::new(set, 1), (layout_hash, &[1; 16]), None).await?;
         session.flush().await?;
         ensure!(session.counters().refused == 3 && lab.states("names-csv").await?.len() == 5);
+        lab.cluster.stop().await
+    });
+}
+
+#[test]
+fn an_import_changes_nothing_if_one_node_of_the_set_has_an_older_protocol() {
+    run(async |env| -> Result<()> {
+        let lab = Lab::start(&env, |config| {
+            let ip = Ipv4Addr::LOCALHOST.into();
+            let host = |wrap: &[&str]| Host { ip, proxy_ip: ip, wrap: wrap.iter().map(|&word| word.to_owned()).collect() };
+            config.hosts = vec![host(&[]), host(&[]), host(&["sh", "-c", r#"exec "$@" --protocol-newest 7"#, "sh"])];
+        });
+        let lab = lab.await?;
+        let rows = String::from_iter((0..KEYS).map(|key| format!("{key},5,1\n")));
+        std::fs::write(lab.file("all.csv"), format!("key,total,adds\n{rows}"))?;
+        for (set, nodes) in [("both", json!(["n1", "n2"])), ("new", json!(["n1"]))] {
+            lab.create(set, json!({ "type": "counter", "shards": 4, "placement": { "nodes": nodes } })).await?;
+        }
+        lab.says("import both all.csv", 3, "a node below data protocol 8").await?;
+        ensure!(lab.states("both").await?.is_empty());
+        lab.says("import new all.csv", 0, "imported 40 actors").await?;
         lab.cluster.stop().await
     });
 }

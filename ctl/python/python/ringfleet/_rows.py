@@ -29,14 +29,16 @@ def account(ended: Ended, timing: Timing | None = None, late: _native.Batches | 
     number, counts, summary, has_dropped_most, failure, doubts = ended
     for doubt in doubts:
         warnings.warn(doubt, stacklevel=3)
-    rows = RowCounts(number)
-    vars(rows).update(json.loads(counts), summary=summary)
+    rows, terms = RowCounts(number), json.loads(counts)
+    first_skipped = terms.pop("first_skipped", None)
+    vars(rows).update(terms, summary=summary)
     if timing and timing.on_late and late:
         timing.on_late(Table(late))
     error: _errors.Error
     # Without a failure, these are the rows that the set has skipped.
     skipped = rows.dropped.get("handler_failed", 0)
     untimely, see = sum(rows.dropped.values()) - skipped, "the set's topic `.skipped` has the rows that faulted"
+    see += f"; {first_skipped}" if first_skipped else ""
     if failure:
         name, text = failure
         error = getattr(_errors, name)(f"{text} ({summary})" if rows.read else text)

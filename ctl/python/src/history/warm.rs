@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ringfleet_client::event_time::{Coverage, Rule, WARM_PRODUCER, Watermarker, Writer};
-use ringfleet_client::rows::{FailedActors, Unsent, total};
-use ringfleet_client::{Producer, ProducerError, ProducerInfo, Record};
+use ringfleet_client::rows::{FailedActors, FirstDead, Unsent, total};
+use ringfleet_client::{FailedTell, Producer, ProducerError, ProducerInfo, Record};
+use ringfleet_config::dead_rows::Candidates;
 use ringfleet_config::keys::mention_failed;
 use ringfleet_records::{Rows, TimeField, excerpt};
 
@@ -133,12 +134,14 @@ pub async fn warm(
     };
     let mut warming =
         Warming { cluster, producer, history: &history, partition, watermarker, note, coverage, rule, counts: &counts };
-    let (mut fruitless, mut has_sent, mut first) = (0, false, None);
+    let (mut fruitless, mut has_sent, mut first, mut first_skipped) = (0, false, None, None);
     let mut result = loop {
         let (from, id) = (warming.producer.resume_position(partition), warming.producer.set());
+        let dead = FirstDead::new(warming.producer.session(), id);
         let sent = warming.send(until_ms).await;
-        (has_sent, first) =
-            (has_sent || warming.producer.counters().sent > 0, first.or(warming.producer.poll_failed()));
+        has_sent |= warming.producer.counters().sent > 0;
+        first = first.or(dead.get(warming.producer.session(), false));
+        first_skipped = first_skipped.or(dead.get(warming.producer.session(), true));
         let is_rolled_back = matches!(warming.producer.check(), Err(ProducerError::Rewind { .. }));
         if sent.is_ok() || !is_rolled_back || fruitless == FRUITLESS_REWINDS_MAX {
             break sent;
@@ -160,7 +163,7 @@ pub async fn warm(
     if result.is_ok() {
         result = match (first, noted) {
             (Some(first), _) => {
-                let first = mention_failed(warming.producer.session(), "the first", &first).await;
+                let first = warming.mention(first).await?;
                 Err(Kind::Actor.because(format!("{failed} of the events failed; {first}")))
             }
             (None, Ok(0) | Err(ProducerError::Limit { .. })) => Ok(()),
@@ -170,10 +173,25 @@ pub async fn warm(
             (None, Err(error)) => Err(refused(error)),
         };
     }
-    Ok(ended((history.sorted.rows, has_sent), &rows, result, actors, warnings).await)
+    let first_skipped = if let Some(first) = first_skipped { Some(warming.mention(first).await?) } else { None };
+    Ok(ended((history.sorted.rows, has_sent), &rows, result, actors, (warnings, first_skipped)).await)
 }
 
 impl Warming<'_> {
+    /// Describes a dead letter with its row. An older node does not tell which event it is, and then all of its key are named.
+    async fn mention(&self, (tell, position): (FailedTell, Option<u64>)) -> Result<String> {
+        let (history, said) = (self.history, mention_failed(self.producer.session(), "the first", &tell).await);
+        let (mut cursor, mut found, mut at) = (history.sorted.cursor()?, Candidates::default(), 0);
+        while let Some(event) = cursor.peek() {
+            if (event.key(), history.messages[event.input()].0) == (tell.actor.key, tell.kind) {
+                found.add(position == Some(at), || history.origins[event.input()].place(event.row()));
+            }
+            at += 1;
+            cursor.advance()?;
+        }
+        Ok(said + &found.words(0))
+    }
+
     async fn send(&mut self, until_ms: Option<u64>) -> Result<()> {
         self.watermarker.claim(&mut self.producer).await?;
         match self.producer.note(self.cluster.timeout).await {

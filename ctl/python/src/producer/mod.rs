@@ -148,7 +148,7 @@ fn run(shared: Arc<Shared>, call: Call) -> Pending {
         // A producer that has stopped fails in other ways too, such as when it names keys.
         let result = result.map_err(|error| state.check().err().unwrap_or(error));
         let counts = state.producer.rows();
-        Ok(Output::of(ended((counts.read, false), &counts, result, None, warnings).await))
+        Ok(Output::of(ended((counts.read, false), &counts, result, None, (warnings, None)).await))
     })
 }
 

@@ -107,7 +107,7 @@ impl JsonLines {
     fn warn_of_unseen(&mut self) {
         let members = Vec::from_iter(self.names().into_iter().map(str::to_owned));
         let unseen = self.unseen.drain(..).filter(|_| !members.is_empty());
-        self.warnings.extend(unseen.map(|at| names::defaulted(&self.columns[at], &members)));
+        self.warnings.extend(names::defaulted(unseen.map(|at| &self.columns[at]), &members));
     }
 
     fn tree<'a>(&'a self, object: &'a Map<String, Value>) -> JsonObject<'a> {

@@ -3,6 +3,7 @@
 mod composites;
 mod connect;
 mod evolution;
+mod keys;
 
 use std::collections::BTreeMap;
 

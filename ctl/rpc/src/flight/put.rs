@@ -95,6 +95,11 @@ async fn run(admitted: &Admitted, messages: Streaming<FlightData>, outbox: &Outb
         let cause = format!("all {count} rows were sent, and {} failed, such as: {}", summary.failed, first.message);
         return Err(admitted.fail(&Code::HandlerFailed.because(cause)));
     }
+    if summary.has_dropped_most() {
+        let advice = "the set's topic `.skipped` has the rows that faulted";
+        let cause = format!("all {count} rows were sent, and {} were skipped; {advice}", summary.failed);
+        return Err(admitted.fail(&Code::HandlerFailed.because(cause)));
+    }
     admitted.observation.count("ok");
     Ok(())
 }

@@ -201,6 +201,15 @@ impl Client {
         self.until_done(set, limit, attempt).await
     }
 
+    /// Whether every node with a shard of the set speaks data protocol 8, which came with feeds and imports.
+    #[doc(hidden)]
+    pub async fn takes_imports(&self, set: &str, limit: Duration) -> Result<bool, ProducerError> {
+        match self.watermark_faults(set, limit).await {
+            Err(ProducerError::Unsupported { .. }) => Ok(false),
+            answered => answered.map(|_| true),
+        }
+    }
+
     /// For each shard, when its node last heard that a handler of the set had faulted on a watermark, or 0.
     pub(crate) async fn watermark_faults(&self, set: &str, limit: Duration) -> Result<Vec<u64>, ProducerError> {
         let attempt = || async move {

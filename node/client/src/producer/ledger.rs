@@ -118,16 +118,13 @@ impl Producer {
 }
 
 impl Shared {
-    /// Whether this NACK is of a record whose failure the producer has counted before a rollback.
-    pub(crate) fn is_repeated_failure(&self, nack: &Envelope) -> bool {
-        let is_repeated = || {
-            let (sequence, actor) = (self.feed.get().and_then(|_| sequence_of(nack))?, nack.from());
-            let route = self.lock().route(actor.set).ok()?;
-            let (shard, mut feed) = (route.keys.shard_of(route.shards, actor.key)?.0, self.try_feed()?);
-            let (partition, position) = feed.channels.get(usize::from(shard))?.origin(sequence)?;
-            let below = feed.dead_below.entry((shard, partition)).or_default();
-            Some(position < std::mem::replace(below, position.saturating_add(1).max(*below)))
-        };
-        is_repeated().unwrap_or(false)
+    /// The position of the record that this NACK is of, and whether the producer has counted its failure before a rollback.
+    pub(crate) fn failed_record(&self, nack: &Envelope) -> Option<(u64, bool)> {
+        let (sequence, actor) = (self.feed.get().and_then(|_| sequence_of(nack))?, nack.from());
+        let route = self.lock().route(actor.set).ok()?;
+        let (shard, mut feed) = (route.keys.shard_of(route.shards, actor.key)?.0, self.try_feed()?);
+        let (partition, position) = feed.channels.get(usize::from(shard))?.origin(sequence)?;
+        let below = feed.dead_below.entry((shard, partition)).or_default();
+        Some((position, position < std::mem::replace(below, position.saturating_add(1).max(*below))))
     }
 }

@@ -9,7 +9,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ringfleet_client::event_time::{END_MS, Fate, Pacer, Rule, Step, Stored, Supply};
-use ringfleet_records::{Error, Loader, Rows, TimeField};
+use ringfleet_config::dead_rows::Places;
+use ringfleet_records::{Error, Loader, RowPlace, Rows, TimeField};
 
 /// The rows that are read of a file at a time.
 const CHUNK_ROWS: usize = 4096;
@@ -67,6 +68,8 @@ struct Lane {
     /// It finds the file's wild rows, at which the merge must not wait.
     pacer: Pacer<Rows>,
     runs: VecDeque<Run>,
+    /// How many rows have been taken from `runs`.
+    taken: u64,
     /// How the file ends, once all its rows are in `runs`.
     end: Option<Result<(), Error>>,
 }
@@ -84,7 +87,7 @@ fn read_chunk(loader: &mut Loader, rows: &mut Rows) -> Option<Result<(), Error>>
 
 impl Lane {
     fn new(loader: Loader, pacer: Pacer<Rows>) -> Self {
-        Self { loader, pacer, runs: VecDeque::new(), end: None }
+        Self { loader, pacer, runs: VecDeque::new(), taken: 0, end: None }
     }
 
     /// The time of a file's first row that is on time, as far as the least read-ahead can tell. An error comes again when the file is read.
@@ -121,6 +124,7 @@ impl Lane {
         if let Some(run) = self.runs.front_mut() {
             run.range.next().into_iter().for_each(|at| into.push_from(&run.rows, at));
         }
+        self.taken += 1;
         self.runs.pop_front_if(|run| run.range.is_empty());
     }
 }
@@ -155,7 +159,7 @@ impl Merge {
     }
 
     /// As [`Loader::fill`].
-    fn fill(&mut self, all: &Loader, rows: &mut Rows, rows_max: usize) -> Result<bool, Error> {
+    fn fill(&mut self, all: &Loader, rows: &mut Rows, places: &mut Places, rows_max: usize) -> Result<bool, Error> {
         while rows.len() < rows_max && self.failure.is_none() {
             let Some(Reverse(((was_due_ms, _), file))) = self.due.pop() else { break };
             if !self.lanes.contains_key(&file) {
@@ -163,6 +167,7 @@ impl Merge {
                 self.lanes.insert(file, lane);
             }
             let (lane, rival) = (self.lanes.get_mut(&file).expect("it was just inserted"), self.due.peek().copied());
+            let (first, before) = (rows.len(), lane.taken);
             let due = loop {
                 match lane.due(self.order.field) {
                     Some(due) if rows.len() < rows_max && rival.is_none_or(|it| (due, file) < it.0) => {
@@ -171,6 +176,7 @@ impl Merge {
                     due => break due,
                 }
             };
+            places.push((first, RowPlace { before, ..lane.loader.place_of_last(0) }));
             self.warnings.extend(lane.loader.take_warnings());
             match due {
                 Some(due) => self.due.push(Reverse((due, file))),
@@ -239,11 +245,16 @@ impl Files {
         self.part = None;
     }
 
-    pub(super) fn fill(&mut self, rows: &mut Rows, rows_max: usize) -> Result<bool, Error> {
+    /// `rows` and their `places` are empty.
+    pub(super) fn fill(&mut self, rows: &mut Rows, places: &mut Places, rows_max: usize) -> Result<bool, Error> {
         self.open();
         let has_more = match (&mut self.part, &self.merging) {
-            (Some(Part::Plain(loader)), _) => loader.fill(rows, rows_max)?,
-            (Some(Part::Merged(merge)), Some((all, _))) => merge.fill(all, rows, rows_max)?,
+            (Some(Part::Plain(loader)), _) => {
+                let filled = loader.fill(rows, rows_max);
+                places.push((0, loader.place_of_last(rows.len())));
+                filled?
+            }
+            (Some(Part::Merged(merge)), Some((all, _))) => merge.fill(all, rows, places, rows_max)?,
             _ => false,
         };
         if !has_more {
@@ -264,7 +275,7 @@ impl Files {
                 }
             } else {
                 passed.clear();
-                self.fill(&mut passed, left.min(CHUNK_ROWS as u64) as usize)?;
+                self.fill(&mut passed, &mut Places::new(), left.min(CHUNK_ROWS as u64) as usize)?;
                 skipped += passed.len() as u64;
             }
         }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use ringfleet_config::dead_rows::Places;
 use ringfleet_records::read::Options;
 use ringfleet_records::{Encoder, Error, ErrorKind, Keys, Layout, Loader, Rows};
 use tokio::sync::mpsc;
@@ -24,6 +25,7 @@ const NOTED_BYTES_MAX: usize = 4 << 20;
 
 pub(super) struct Batch {
     pub rows: Rows,
+    pub places: Places,
     /// How many rows of the input precede it.
     pub first_row: u64,
     /// The share of the file up to its end, if the file's size is known.
@@ -41,7 +43,8 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn new(rows: Rows, first_row: u64, fraction: Option<f64>) -> Self {
         let (acts, checksums, groups) = (vec![Act::Rows(0..rows.len())], Vec::new(), Groups::default());
-        Self { acts, rows, first_row, fraction, partition: 0, checksums, groups, files: FileIds::default() }
+        let (places, files) = (Places::new(), FileIds::default());
+        Self { acts, rows, places, first_row, fraction, partition: 0, checksums, groups, files }
     }
 
     /// Its acts, as far as they concern its first `rows`.
@@ -167,7 +170,8 @@ impl Source {
         let mut first_row = self.skip;
         loop {
             let (mut rows, rows_max) = (Rows::new(), verifier.as_ref().map_or(u64::MAX, Verifier::rows_max));
-            let has_more = loader.fill(&mut rows, rows_max.min(BATCH_ROWS as u64) as usize);
+            let mut places = Places::new();
+            let has_more = loader.fill(&mut rows, &mut places, rows_max.min(BATCH_ROWS as u64) as usize);
             let first = self.order.filter(|_| first_row == self.skip);
             let doubt = first.and_then(|order| order.field.doubt(order.field.of(&rows).into_iter().min()?));
             let doubt = doubt.map(|doubt| format!("{doubt} with --unit"));
@@ -177,6 +181,7 @@ impl Source {
                 .chain(&doubt)
                 .for_each(|warning| out::say(format_args!("warning: {warning}")));
             let batch = Batch {
+                places,
                 groups: loader.groups().clone(),
                 files: files.clone(),
                 ..Batch::new(rows, first_row, loader.fraction())

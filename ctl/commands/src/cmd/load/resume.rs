@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringfleet_abi::SetId;
 use ringfleet_client::rows::{RowCounts, Unsent, total};
 use ringfleet_client::{Note, Producer, ProducerError, Record};
-use ringfleet_config::keys;
+use ringfleet_config::dead_rows::DeadRows;
 use ringfleet_env::Env;
 use tokio::sync::mpsc;
 
@@ -17,7 +17,7 @@ use super::merge::Groups;
 use super::order::FileIds;
 use super::paced::{Act, Paced, Timing};
 use super::parse::{Batch, Batches, Item, can_read_again};
-use super::send::Sender;
+use super::send::{SKIPPED, Sender};
 use super::taken::{History, Prefix, Taken};
 use crate::cmd::producer::explain;
 use crate::error::{CtlError, CtlResult, Exit};
@@ -86,7 +86,7 @@ impl Resumable<'_> {
         meter: &mut Meter,
     ) -> (RowCounts, CtlResult) {
         let (first_set, mut checksums) = (self.producer.set(), Checksums::default());
-        let (mut has_sent, mut fruitless, mut first_dead) = (false, 0, None);
+        let (mut has_sent, mut fruitless, mut firsts) = (false, 0, (None, None));
         let mut ended = loop {
             let from = self.resume_row();
             checksums = match self.open_note().await {
@@ -94,7 +94,7 @@ impl Resumable<'_> {
                 Err(error) => break Err(error),
             };
             let ended = match start(self.taken(&checksums)) {
-                Ok(batches) => self.send(batches, &mut checksums, meter, &mut first_dead).await,
+                Ok(batches) => self.send(batches, &mut checksums, meter, &mut firsts).await,
                 Err(error) => break Err(error),
             };
             has_sent |= self.producer.counters().sent > 0;
@@ -114,6 +114,8 @@ impl Resumable<'_> {
             }
             fruitless = if self.resume_row() > from { 0 } else { fruitless + 1 };
         };
+        let (first_dead, first_skipped) = firsts;
+        first_skipped.into_iter().for_each(out::say);
         let (counts, dead) = (self.producer.rows(), total(&self.producer.dead_letters()));
         if !ended.as_ref().is_err_and(|error| error.exit == Exit::Unreachable)
             && self.durable_rows() < checksums.history.rows()
@@ -212,12 +214,12 @@ impl Resumable<'_> {
         parsed: Batches,
         checksums: &mut Checksums,
         meter: &mut Meter,
-        first_dead: &mut Option<String>,
+        (first_dead, first_skipped): &mut (Option<String>, Option<String>),
     ) -> CtlResult {
         let session = &self.producer.session().clone();
         let (env, set, kind, timeout) = (self.env, self.producer.set(), self.kind, self.timeout);
         let sender = Sender { env, session, set, kind, timeout };
-        let (interrupted, mut failed) = (|| Err(CtlError::new(Exit::Failed, "interrupted")), None);
+        let (interrupted, mut dead) = (|| Err(CtlError::new(Exit::Failed, "interrupted")), DeadRows::new(session, set, kind));
         let (queue, noted) = mpsc::channel(parsed.0.max_capacity());
         let noting = async {
             checksums.note_ahead(&sender, parsed, queue).await;
@@ -259,7 +261,7 @@ impl Resumable<'_> {
             Ok(())
         };
         let mut ended = tokio::select! {
-            ended = sender.tell_all(batches, meter, &mut failed, tell) => ended,
+            ended = sender.tell_all(batches, meter, &mut dead, tell) => ended,
             () = asked_to_stop() => interrupted(),
             never = noting => never,
         };
@@ -278,9 +280,8 @@ impl Resumable<'_> {
             // It came first, and may have caused the other error by ending the session.
             ended = Err(CtlError::new(Exit::Failed, full.to_string()));
         }
-        if let Some(failed) = failed.or_else(|| session.poll_failed()).filter(|_| first_dead.is_none()) {
-            *first_dead = Some(keys::mention_failed(session, "first", &failed).await);
-        }
+        *first_dead = first_dead.take().or(dead.refused("first").await);
+        *first_skipped = first_skipped.take().or(dead.skipped(SKIPPED).await);
         ended
     }
 }

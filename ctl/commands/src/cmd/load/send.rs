@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use ringfleet_abi::SetId;
 use ringfleet_client::rows::{LOST, RowCounts, Tally, Unsent};
-use ringfleet_client::{FailedTell, KeyError, Session, Tell};
+use ringfleet_client::{KeyError, Session, Tell};
+use ringfleet_config::dead_rows::DeadRows;
 use ringfleet_config::keys;
 use ringfleet_env::{Env, Instant};
 use tokio::sync::mpsc;
@@ -17,13 +18,16 @@ use crate::actor_types::key_error;
 use crate::app::executed;
 use crate::error::{CtlError, CtlResult, Exit, chain};
 use crate::files::{Meter, count};
-use crate::out::thousands;
+use crate::out::{self, thousands};
 use crate::settings::asked_to_stop;
 
 /// The timeout of a wait that lasts for as long as acknowledgements arrive.
 const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Keys that were named this long ago are named again before their rows are sent. The client allows 10 s.
 const NAMES_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// Precedes the description of the first row that the set has skipped.
+pub(super) const SKIPPED: &str = "warning: rows were skipped; first";
 
 /// A batch whose keys the cluster knows.
 struct Named {
@@ -54,7 +58,7 @@ impl Sender<'_> {
         meter: &mut Meter,
     ) -> (RowCounts, CtlResult) {
         let interrupted = || Err(CtlError::new(Exit::Failed, "interrupted"));
-        let mut first_failed = None;
+        let mut dead = DeadRows::new(self.session, self.set, self.kind);
         // A watermark is one message for each shard.
         let (mut tally, mut watermarks) = (Tally::new(self.session, self.set, self.kind), 0);
         let tell = async |batch: &Batch, rows: usize| {
@@ -78,7 +82,7 @@ impl Sender<'_> {
             Ok(())
         };
         let mut ended = tokio::select! {
-            ended = self.tell_all(batches, meter, &mut first_failed, tell) => ended,
+            ended = self.tell_all(batches, meter, &mut dead, tell) => ended,
             () = asked_to_stop() => interrupted(),
         };
         // Also after a bad row or an interrupt: the user must learn where to continue.
@@ -92,10 +96,8 @@ impl Sender<'_> {
         let counters = self.session.counters();
         tally.pass(Unsent::Earlier, skipped);
         let counts = tally.rows(self.session, counters.sent - watermarks, false);
-        let failed = match first_failed.or_else(|| self.session.poll_failed()) {
-            Some(failed) => Some(keys::mention_failed(self.session, "first", &failed).await),
-            None => None,
-        };
+        let failed = dead.refused("first").await;
+        dead.skipped(SKIPPED).await.into_iter().for_each(out::say);
         if let Some(loss) = tally.state_loss(self.session).filter(|_| counts.handled > 0) {
             let (exit, cause) = match ended {
                 Ok(()) => (Exit::Failed, String::new()),
@@ -132,7 +134,7 @@ impl Sender<'_> {
         &self,
         mut batches: Paced<'_>,
         meter: &mut Meter,
-        failed: &mut Option<FailedTell>,
+        dead: &mut DeadRows,
         tell: impl AsyncFnMut(&Batch, usize) -> CtlResult,
     ) -> CtlResult {
         let (queue, named) = mpsc::channel(1);
@@ -148,7 +150,7 @@ impl Sender<'_> {
             std::future::pending().await
         };
         tokio::select! {
-            ended = self.tell_named(named, meter, failed, tell) => ended,
+            ended = self.tell_named(named, meter, dead, tell) => ended,
             never = naming => never,
         }
     }
@@ -164,7 +166,7 @@ impl Sender<'_> {
         &self,
         mut queue: mpsc::Receiver<CtlResult<Named>>,
         meter: &mut Meter,
-        failed: &mut Option<FailedTell>,
+        dead: &mut DeadRows,
         mut tell: impl AsyncFnMut(&Batch, usize) -> CtlResult,
     ) -> CtlResult {
         let mut sent = 0;
@@ -174,17 +176,14 @@ impl Sender<'_> {
                 let again = self.name(named.batch).await?;
                 named = if again.rows < named.rows { again } else { Named { batch: again.batch, ..named } };
             }
-            let Named { batch, rows, refusal, .. } = named;
+            let Named { mut batch, rows, refusal, .. } = named;
+            dead.note(&batch.rows, batch.first_row, std::mem::take(&mut batch.places));
             tell(&batch, rows).await?;
             if let Some(error) = refusal {
                 return Err(key_error("naming a key", &error));
             }
-            let counters = self.session.counters();
-            if counters.lost > 0 {
+            if self.session.counters().lost > 0 {
                 return self.while_acknowledged(self.session.flush()).await;
-            }
-            if counters.refused > 0 && failed.is_none() {
-                *failed = self.session.poll_failed();
             }
             sent += rows as u64;
             meter.update(sent, batch.fraction);

@@ -14,7 +14,7 @@ from typing import Any
 from .. import _native, _sources
 from .._actors import Model, SharedTable, Topic, actor_declaration, kind_of, tag
 from .._checks import checked, default_of, repeats_a_record
-from .._composites import UNSTEADY, DictType, KeyedType
+from .._composites import UNSTEADY, DictType, KeyedType, TupleType
 from .._errors import CompileError
 from .._handlers import Handler, HandlerError, handlers
 from .._layouts import (
@@ -22,6 +22,7 @@ from .._layouts import (
     EnumType,
     FieldError,
     IntType,
+    Layout,
     ListType,
     RecordType,
     SummaryType,
@@ -147,6 +148,8 @@ def _build(cls: type, facts: ClassFacts) -> bytes:
         value, is_declared = _defaults(record_type(handler.message))
         if any(is_declared):
             program.add_defaults(handler.message, value, is_declared)
+        for member in _member_defaults(record_type(handler.message), (), is_inside=False):
+            program.add_member_default(handler.message, *member)
     _add_enum_values(program)
     tables = [_table(program, it) for it in _tables_and_models(program)]
     rows = [it.row for it in program.named if isinstance(it, SharedTable) and declaration(it.row)]
@@ -211,21 +214,47 @@ def _check_defaults(state: RecordType, facts: ClassFacts) -> None:
                 facts.shared.setdefault(part, _class_position(state.cls, it.name))
 
 
-def _defaults(ty: RecordType) -> tuple[bytes, bytes]:
-    """Returns a record with the defaults of its fields, and for each of its bytes whether it has one."""
+def _default(it: dataclasses.Field[Any], ty: Layout) -> bytes | None:
+    """Returns a field's default. One that does not fit, or is not a constant, is an error only where it is used."""
+    with suppress(TypeError, OverflowError):
+        if (default := default_of(it)) is not dataclasses.MISSING and defaults.is_constant(it, ty):
+            return encode(ty, checked(ty, default, it.name))
+    return None
+
+
+def _defaults(ty: Layout) -> tuple[bytes, bytes]:
+    """Returns a value with the defaults of the fields that are columns, and for each of its bytes whether it has one."""
+    if isinstance(ty, ListType) and ty.is_fixed:
+        item, marks = _defaults(ty.element)
+        return item * ty.capacity, marks * ty.capacity
     value, is_declared = bytearray(size(ty)), bytearray(size(ty))
-    for it in dataclasses.fields(ty.cls):
-        field, default = ty.fields[it.name], default_of(it)
-        place = slice(ty.offset(it.name), ty.offset(it.name) + size(field))
-        if default is not dataclasses.MISSING:
-            # A default that does not fit, or is not a constant, is an error only where it is used.
-            with suppress(TypeError, OverflowError):
-                if defaults.is_constant(it, field):
-                    value[place] = encode(field, checked(field, default, it.name))
-                    is_declared[place] = b"\2" * size(field)
-        elif isinstance(field, RecordType) and not isinstance(field, SummaryType | Composite):
-            value[place], is_declared[place] = _defaults(field)
+    if type(ty) is RecordType:
+        for it in dataclasses.fields(ty.cls):
+            field = ty.fields[it.name]
+            place = slice(ty.offset(it.name), ty.offset(it.name) + size(field))
+            if default_of(it) is dataclasses.MISSING:
+                value[place], is_declared[place] = _defaults(field)
+            elif default := _default(it, field):
+                value[place], is_declared[place] = default, b"\2" * size(field)
     return bytes(value), bytes(is_declared)
+
+
+def _member_defaults(ty: Layout, path: tuple[str, ...], is_inside: bool) -> Iterator[tuple[str, Layout, bytes]]:
+    """Yields the path, type and default of each record's field inside an optional value, a tuple or a container.
+
+    A path has the names of the fields of records, tuples and a dict's entries, and no step for anything else.
+    """
+    if isinstance(ty, ListType):
+        yield from _member_defaults(ty.element, path, is_inside=True)
+    elif isinstance(ty, Composite):
+        for name, part in ty.fields.items():
+            yield from _member_defaults(part, (*path, name) if isinstance(ty, TupleType) else path, is_inside=True)
+    elif type(ty) is RecordType:
+        for it in dataclasses.fields(ty.cls):
+            field, own = ty.fields[it.name], (*path, it.name)
+            if is_inside and (default := _default(it, field)):
+                yield ".".join(own), field, default
+            yield from _member_defaults(field, own, is_inside)
 
 
 def _add_enum_values(program: Program) -> None:

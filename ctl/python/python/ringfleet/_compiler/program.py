@@ -152,6 +152,10 @@ class Program:
         """Adds a message's defaults. `declared` is 2 at each byte of a field with one, and else 0."""
         self._add_note(f"{cls.__name__}::defaults", Const(record_type(cls), value), declared)
 
+    def add_member_default(self, cls: type, path: str, ty: Layout, value: bytes) -> None:
+        """Adds the default of a member, which no one value of its message can hold."""
+        self._add_note(f"{cls.__name__}::member", Const(ty, value), path.encode())
+
     def add_values(self, ty: EnumType, values: list[str]) -> None:
         """Adds the values that an enum's members declare."""
         texts = b"".join(it.encode(errors="replace") + b"\xff" for it in values)
