@@ -175,7 +175,8 @@ mod tests {
 
         let keys = vec![7; KEPT_WORDS_MAX - 2 * OVERHEAD_WORDS];
         recent.push(Batch { first_position: 104, keys, places: vec![(0, RowPlace::default().plus(4))] });
-        let hedged = "; its key is in row 5, row 6, row 7, row 8, row 9 and 2097131 more, and perhaps in the first 4 rows";
+        let hedged =
+            "; its key is in row 5, row 6, row 7, row 8, row 9 and 2097131 more, and perhaps in the first 4 rows";
         assert_eq!(recent.rows_of(7, Some(100)), hedged);
         assert_eq!(recent.rows_of(7, Some(200)), "; it is row 101");
     }

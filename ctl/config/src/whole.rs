@@ -166,7 +166,8 @@ impl Import {
         if !options.dry_run {
             let takes_imports = client.takes_imports(&set.name, *timeout).await;
             if !takes_imports.map_err(|error| CtlError::new(Exit::Unreachable, format!("{error}; nothing was sent")))? {
-                let cause = "has a shard on a node below data protocol 8, which takes no import; upgrade the nodes first";
+                let cause =
+                    "has a shard on a node below data protocol 8, which takes no import; upgrade the nodes first";
                 return Err(refuse(format!("set {} {cause}", set.name)));
             }
         }

@@ -152,8 +152,12 @@ impl Kind {
     /// Gives the members inside it their own defaults. Only the fields of records, tuples and a dict's entries are steps of a path.
     pub fn set_member_defaults(&mut self, path: &str, default_of: &dyn Fn(&str) -> Option<Vec<u8>>) {
         match self {
-            Self::Array { element: it, .. } | Self::Vector { element: it, .. } => it.set_member_defaults(path, default_of),
-            Self::Optional { value: it, .. } | Self::Set(it) | Self::Dict(it) => it.set_member_defaults(path, default_of),
+            Self::Array { element: it, .. } | Self::Vector { element: it, .. } => {
+                it.set_member_defaults(path, default_of)
+            }
+            Self::Optional { value: it, .. } | Self::Set(it) | Self::Dict(it) => {
+                it.set_member_defaults(path, default_of)
+            }
             Self::Struct(layout) | Self::Tuple(layout) => {
                 for field in &mut layout.fields {
                     let path = format!("{path}.{}", field.name);

@@ -194,7 +194,8 @@ impl Loader {
     /// Opens the next file if none is open; `false` if none is left.
     fn open(&mut self) -> Result<bool, Error> {
         if self.reader.is_none() && self.opened < self.files.len() {
-            self.next = RowPlace { file: self.names_files.then(|| self.files[self.opened].as_path().into()), before: 0 };
+            self.next =
+                RowPlace { file: self.names_files.then(|| self.files[self.opened].as_path().into()), before: 0 };
             self.opened += 1;
             let whole_lines = self.holds_back(self.opened - 1);
             let options = Options { whole_lines, ..self.options.clone() };

@@ -435,7 +435,8 @@ fn an_import_changes_nothing_if_one_node_of_the_set_has_an_older_protocol() {
     run(async |env| -> Result<()> {
         let lab = Lab::start(&env, |config| {
             let ip = Ipv4Addr::LOCALHOST.into();
-            let host = |wrap: &[&str]| Host { ip, proxy_ip: ip, wrap: wrap.iter().map(|&word| word.to_owned()).collect() };
+            let host =
+                |wrap: &[&str]| Host { ip, proxy_ip: ip, wrap: wrap.iter().map(|&word| word.to_owned()).collect() };
             config.hosts = vec![host(&[]), host(&[]), host(&["sh", "-c", r#"exec "$@" --protocol-newest 7"#, "sh"])];
         });
         let lab = lab.await?;

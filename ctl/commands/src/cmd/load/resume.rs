@@ -219,7 +219,8 @@ impl Resumable<'_> {
         let session = &self.producer.session().clone();
         let (env, set, kind, timeout) = (self.env, self.producer.set(), self.kind, self.timeout);
         let sender = Sender { env, session, set, kind, timeout };
-        let (interrupted, mut dead) = (|| Err(CtlError::new(Exit::Failed, "interrupted")), DeadRows::new(session, set, kind));
+        let (interrupted, mut dead) =
+            (|| Err(CtlError::new(Exit::Failed, "interrupted")), DeadRows::new(session, set, kind));
         let (queue, noted) = mpsc::channel(parsed.0.max_capacity());
         let noting = async {
             checksums.note_ahead(&sender, parsed, queue).await;

@@ -41,7 +41,9 @@ fn a_record_key_has_its_columns_by_name_and_reaches_the_actor_of_its_text() {
 #[test]
 fn a_record_key_with_a_null_or_without_a_column_is_refused_by_name() {
     let others = declared(&[("site", KeyPart::Text), ("till", KeyPart::Integer)]);
-    for (language, null_site) in [(Language::Avro, &b"\x02\x00\x0d\x00"[..]), (Language::Protobuf, b"\x0a\x0a1970-01-02")] {
+    for (language, null_site) in
+        [(Language::Avro, &b"\x02\x00\x0d\x00"[..]), (Language::Protobuf, b"\x0a\x0a1970-01-02")]
+    {
         for (keys, cause) in [
             (visits(), "`site`"),
             (others.clone(), "no column `till`"),
