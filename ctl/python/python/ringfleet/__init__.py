@@ -1,8 +1,37 @@
-"""Actors in Python, and the client for Ringfleet clusters. `ringfleet.aio` has the same calls for asyncio.
+"""Actors in Python, and the client for Ringfleet clusters.
 
-with ringfleet.connect() as cluster:
-    cluster.tell("counter", 7, "Add", {"amount": 5})
-    print(cluster.ask("counter", 7, "Read")["total"])
+Examples:
+    The other examples go on from this one. Each begins with an empty set `card`.
+
+    >>> import pandas as pd
+    >>> import ringfleet as rf
+    >>> @rf.message
+    ... class Pay:
+    ...     cents: int
+    ...     at_ms: int = 0
+    >>> @rf.message
+    ... class Read:
+    ...     at_ms: int = 0
+    >>> @rf.message
+    ... class Total:
+    ...     cents: int
+    >>> LARGE = rf.Topic("large", Pay)
+    >>> @rf.actor("card")
+    ... class Card:
+    ...     cents: int = 0
+    ...
+    ...     def on_pay(self, m: Pay, ctx: rf.Ctx) -> None:
+    ...         self.cents += m.cents
+    ...         if m.cents >= 1000:
+    ...             ctx.publish(LARGE, m)
+    ...
+    ...     def on_read(self, m: Read, ctx: rf.Ctx) -> None:
+    ...         ctx.reply(Total(self.cents))
+    >>> local = rf.LocalCluster(devices="cpu")
+    >>> cluster = local.connect()
+    >>> cluster.deploy(Card, shards=4)
+    1
+    >>> payments = pd.DataFrame({"key": [7, 8, 7], "cents": [250, 90, 50], "at_ms": [1000, 2000, 3000]})
 """
 
 from . import aio, testing

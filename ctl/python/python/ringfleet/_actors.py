@@ -76,23 +76,83 @@ def _declare(cls: type[_T], kind: Literal["record", "message", "actor"], frame: 
 
 @dataclass_transform(field_specifiers=(dataclasses.field,))
 def record(cls: type[_T]) -> type[_T]:
-    """Makes a dataclass that can be a field of a state or message, or a row of a table."""
+    """Makes a dataclass that can be a field of a state or message, or a row of a table.
+
+    Args:
+        cls: A class with annotated fields.
+
+    Returns:
+        The same class. Its fields check what is stored in them.
+
+    Raises:
+        InvalidError: The class is a `NamedTuple`.
+
+    Examples:
+        >>> @rf.record
+        ... class Place:
+        ...     lat: float
+        ...     lon: float
+        >>> Place(52.5, 13.4)
+        Place(lat=52.5, lon=13.4)
+    """
     return _declare(cls, "record", sys._getframe(1))
 
 
 @dataclass_transform(field_specifiers=(dataclasses.field,))
 def message(cls: type[_T]) -> type[_T]:
-    """Makes a dataclass that can be sent. It is known by the name of its class."""
+    """Makes a dataclass that can be sent. It is known by the name of its class, and has at most 512 bytes.
+
+    Args:
+        cls: A class with annotated fields. One with a default can be added while older senders run.
+
+    Returns:
+        The same class. Its fields check what is stored in them.
+
+    Raises:
+        InvalidError: The class is a `NamedTuple`.
+
+    Examples:
+        >>> @rf.message
+        ... class Refund:
+        ...     cents: int
+        ...     is_partial: bool = False
+        >>> Refund(250)
+        Refund(cents=250, is_partial=False)
+    """
     _messages[:] = [*(it for it in _messages if it() is not None), weakref.ref(cls)]
     return _declare(cls, "message", sys._getframe(1))
 
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(dataclasses.field,))
 def actor(name: str, *, max_sends: int = 8, key_type: _keys.GivenKeyType | None = None) -> Callable[[type[_T]], type[_T]]:
-    """Makes an actor type. Its fields are its state, and its methods `on_...` its handlers.
+    """Makes an actor type. Its fields are its state, of at most 4,096 bytes, and its methods `on_...` its handlers.
 
-    One invocation may send `max_sends` messages, which is at most 64. `key_type` is that of its sets: `str`, `int`, `UUID`,
-    or columns such as `{"site": str, "user": int}`.
+    A handler takes a message, whose annotation says which, and may take a [`Ctx`][ringfleet.Ctx]. A field without a
+    default starts as zero or empty. A default must be a constant, so `default_factory=time.time` is refused.
+
+    Args:
+        name: 1 to 63 lower-case letters, digits, `.`, `-` and `_`.
+        max_sends: How many messages one invocation may send; at most 64.
+        key_type: The keys of its sets: `str`, `int`, `UUID`, or columns such as `{"site": str, "user": int}`, which may
+            also be `date` or `bool`.
+
+    Returns:
+        The decorator, which makes the class a dataclass.
+
+    Raises:
+        InvalidError: An argument is outside these rules.
+
+    Examples:
+        >>> @rf.actor("shop", key_type=str)
+        ... class Shop:
+        ...     sales: int
+        ...
+        ...     def on_pay(self, m: Pay) -> None:
+        ...         self.sales += 1
+        >>> _ = cluster.deploy(Shop, shards=4)
+        >>> cluster.tell(Shop, "bakery", Pay(250))
+        >>> cluster.state(Shop, "bakery").fields
+        {'sales': 1}
     """
     if isinstance(name, type):
         raise InvalidError(f'an actor type needs a name; write @rf.actor("{name.__name__.lower()}")')
@@ -132,7 +192,14 @@ def set_name(target: str | type) -> str:
 
 @record
 class ReplyTo:
-    """The address of a sender that waits for a reply. Keep it in the state, or pass it on in a message."""
+    """The address of a sender that waits for a reply. Keep it in the state, or pass it on in a message.
+
+    Args:
+        key: The sender's key.
+        set: The number of its set.
+
+    See the example of [`Ctx.defer_reply`][ringfleet.Ctx.defer_reply].
+    """
 
     key: u64 = 0
     set: u16 = 0
@@ -140,14 +207,35 @@ class ReplyTo:
 
 @message
 class Watermark:
-    """What a source with event time broadcasts: it has sent every row before this time."""
+    """What a source with event time broadcasts.
+
+    Args:
+        time_ms: The source has sent every row before this Unix time.
+
+    See the example of [`Alarm`][ringfleet.Alarm].
+    """
 
     time_ms: int
 
 
 @dataclass(frozen=True)
 class Topic(Generic[_T]):
-    """A topic, and the message that handlers publish to it."""
+    """A topic, as a constant for [`Ctx.publish`][ringfleet.Ctx.publish] and for subscribers.
+
+    Args:
+        name: 1 to 63 lower-case letters, digits, `.`, `-` and `_`.
+        message: The class of its messages.
+
+    Raises:
+        InvalidError: The name is not allowed, or the class lacks `@rf.message`.
+
+    Examples:
+        >>> LARGE = rf.Topic("large", Pay)
+        >>> with cluster.subscribe(LARGE) as events:
+        ...     cluster.tell(Card, 7, Pay(5000))
+        ...     events.get()["cents"]
+        5000
+    """
 
     name: str
     message: type[_T]
@@ -160,7 +248,35 @@ class Topic(Generic[_T]):
 
 @dataclass(frozen=True)
 class SharedTable(Generic[_T]):
-    """A shared table, and the type of its rows: a record or a number."""
+    """A shared table, as a constant for [`Ctx.table`][ringfleet.Ctx.table].
+
+    Args:
+        name: 1 to 63 lower-case letters, digits, `.`, `-` and `_`.
+        row: The type of its rows: a record or a number.
+
+    Raises:
+        InvalidError: The name is not allowed.
+
+    Examples:
+        >>> FEES = rf.SharedTable("fees", int)
+        >>> @rf.actor("till")
+        ... class Till:
+        ...     def on_pay(self, m: Pay, ctx: rf.Ctx) -> None:
+        ...         fee = ctx.table(FEES)[0] if ctx.table_version(FEES) > 0 else 0
+        ...         ctx.reply(Total(m.cents + fee))
+        >>> _ = cluster.deploy(Till, shards=4)
+        >>> cluster.put_table("fees", [10]).version, cluster.put_table("fees", [20], note="winter").version
+        (1, 2)
+        >>> cluster.ask(Till, 7, Pay(250))
+        Total(cents=270)
+        >>> cluster.rollback_table("fees").version
+        1
+        >>> fees = cluster.table("fees")
+        >>> fees.sets, fees.switch, fees in cluster.tables()
+        (['till'], None, True)
+        >>> _ = local.run("delete", "till")
+        >>> cluster.delete_table("fees")
+    """
 
     name: str
     row: type[_T]
@@ -171,9 +287,35 @@ class SharedTable(Generic[_T]):
 
 @dataclass(frozen=True, eq=False)
 class Model:
-    """A shared model. `features` is their number, or their names in the order in which handlers pass them.
+    """A shared model, as a constant for [`Ctx.score`][ringfleet.Ctx.score]. `put_table` uploads its versions.
 
-    `categories` has the categorical ones: each with its categories by position, or an empty list if it is passed by value.
+    Args:
+        name: 1 to 63 lower-case letters, digits, `.`, `-` and `_`.
+        features: Their number, or their names in the order in which handlers pass them.
+        outputs: The number of its classes or targets. Two classes have one output.
+        categories: The categorical features: each with its categories by position, or with an empty list if it is
+            passed by value.
+
+    Raises:
+        InvalidError: The name is not allowed, or `categories` names no feature.
+
+    Examples:
+        >>> RISK = rf.Model("risk", ["cents"])
+        >>> RISK.names, RISK.width
+        (['cents'], 1)
+        >>> @rf.actor("watched")
+        ... class Watched:
+        ...     risk: float
+        ...
+        ...     def on_pay(self, m: Pay, ctx: rf.Ctx) -> None:
+        ...         self.risk = ctx.score(RISK, [m.cents])
+        ...         assert self.risk == ctx.scores(RISK, [m.cents])[0]
+        >>> from sklearn.tree import DecisionTreeRegressor
+        >>> _ = cluster.deploy(Watched, shards=4)
+        >>> _ = cluster.put_table("risk", DecisionTreeRegressor().fit(payments[["cents"]], [1.0, 0.0, 0.0]))
+        >>> cluster.tell(Watched, 7, Pay(900))
+        >>> cluster.state(Watched, 7)["risk"]
+        1.0
     """
 
     name: str
@@ -189,10 +331,12 @@ class Model:
 
     @property
     def names(self) -> Sequence[str]:
+        """The names of the features, or none if only their number is declared."""
         return () if isinstance(self.features, int) else self.features
 
     @property
     def width(self) -> int:
+        """The number of features."""
         return self.features if isinstance(self.features, int) else len(self.features)
 
 
@@ -202,9 +346,20 @@ def declared_key_type(target: object) -> _keys.KeyType | None:
 
 
 def key_hash(key: _keys.HandlerKey | UUID, actor: type | None = None, /) -> int:
-    """The `ctx.key()` of the actor with this key, in a handler or outside. An `rf.u64` field carries it, and `ctx.tell` takes it.
+    """Returns the `ctx.key()` of the actor with a key, in a handler or outside.
 
-    With `actor`, the key must be of the type that this class declares.
+    An `rf.u64` field carries the result, and `ctx.tell` takes it.
+
+    Args:
+        key: An int, a str, a `UUID`, or a tuple of the columns' values.
+        actor: An actor class, whose key type the key must have.
+
+    Raises:
+        TypeError: The key is of another type.
+
+    Examples:
+        >>> rf.key_hash(7), hex(rf.key_hash("a"))
+        (7, '0xaf63dc4c8601ec8c')
     """
     declared = None if actor is None else actor_declaration(actor).key_type
     if declared and declared.kind not in _keys.INTEGER_KINDS and _keys.is_integer(key):

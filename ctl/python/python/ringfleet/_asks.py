@@ -19,10 +19,19 @@ _Failures: TypeAlias = tuple[list[tuple[str, str]], list[tuple[int, int]]]
 
 @final
 class Replies(Table):
-    """A row for each row that was asked, in their order. `to_pandas` has the index of their DataFrame.
+    """The result of `ask_table`: a row for each row that was asked, in their order.
 
-    `failures` maps the number of each row without a reply, from 0, to the error that `ask` would have raised. The
-    columns of such a row are null.
+    With several kinds of reply, the columns are `message` and `Name.field`.
+
+    Attributes:
+        failures: Maps the number of each row without a reply, from 0, to the error that `ask` would have raised. The
+            columns of such a row are null.
+
+    Examples:
+        >>> cluster.tell(Card, 7, Pay(250))
+        >>> replies = cluster.ask_table(Card, Read, payments)
+        >>> replies.to_pandas()["cents"].tolist(), replies.failures
+        ([250, 0, 250], {})
     """
 
     failures: dict[int, _errors.Error]

@@ -30,7 +30,22 @@ UpgradeIs = Literal["new", "same"]
 
 
 class SetSettings(TypedDict, total=False):
-    """The fields of a manifest's `spec`."""
+    """The keywords of `deploy` that are fields of a manifest's `spec`. A set that exists keeps those not given.
+
+    Attributes:
+        durability: What survives a crash; by default nothing.
+        shards: The partitions of the key space; by default 256.
+        workers: The most workers that the set occupies.
+        keys: "hashed", or `{"dense": {"count": n}}` for the keys below n.
+        key_type: As for [`actor`][ringfleet.actor].
+        placement: Its `nodes`, `device`, `strategy`, `colocate_with` and `rebalance`.
+        recovery: The `group`, `interval_ms` and `keep` of a durable set's checkpoints.
+        expire_after: Remove actors that have been idle for this long, such as "30d".
+        max_actors: The most actors of a hashed set.
+        provenance: Record the invocations for `ringfleet explain`, and keep them for this long.
+        restart: "stop" or "restart", for a set without `on_failure`.
+        on_failure: A policy such as "skip", or a dict with `policy`, `max_restarts`, `window_ms` and `parent`.
+    """
 
     durability: Literal["volatile", "snapshot", "journal"]
     shards: int

@@ -4,57 +4,163 @@ from ._row_counts import RowCounts
 
 
 class Error(Exception):
-    """The base class of this package's exceptions. `rows` has the counts of a `tell_table` or `warm` that had begun to send."""
+    """The base class of this package's exceptions.
+
+    Attributes:
+        rows: The counts of a `tell_table`, `warm` or producer that had begun to send.
+
+    Examples:
+        >>> try:
+        ...     cluster.tell_table(Card, Pay, payments.assign(cents=[250, 0.5, 50]))
+        ... except rf.Error as error:
+        ...     print(type(error).__name__, error.rows.handled)
+        InvalidError 1
+    """
 
     rows: RowCounts | None = None
 
 
 class ConfigError(Error):
-    """The context or its certificates are missing or wrong."""
+    """The context or its certificates are missing or wrong, or a `LocalCluster` cannot find its command.
+
+    Examples:
+        >>> rf.connect("nowhere", config=local.config)
+        Traceback (most recent call last):
+        ringfleet._errors.ConfigError: ...nowhere...
+    """
 
 
 class InvalidError(Error, ValueError):
-    """A set, key, message, field or row is wrong. It was not sent."""
+    """A set, key, message, field, row or topic is wrong. It was not sent, but a table's earlier rows may have been.
+
+    Examples:
+        >>> cluster.tell("card", 7, "Refund")
+        Traceback (most recent call last):
+        ringfleet._errors.InvalidError: ...Refund...
+    """
 
 
 class RefusedError(Error):
-    """The call was not executed, so a retry is safe."""
+    """The cluster has refused, or cannot be reached. The call was not executed, so a retry is safe.
+
+    Examples:
+        >>> other = local.connect()
+        >>> other.close()
+        >>> other.tell(Card, 7, Pay(250))
+        Traceback (most recent call last):
+        ringfleet._errors.RefusedError: the connection is closed
+    """
 
 
 class BusyError(RefusedError):
-    """The cluster applied backpressure for the whole timeout."""
+    """Backpressure lasted for the whole timeout, or the actor's shard is full.
+
+    Examples:
+        >>> _ = cluster.deploy(Card, set="tiny", shards=1, max_actors=1)
+        >>> cluster.ask("tiny", 7, Read())
+        Total(cents=0)
+        >>> cluster.ask("tiny", 8, Read())
+        Traceback (most recent call last):
+        ringfleet._errors.BusyError: ...
+    """
 
 
 class ActorError(Error):
-    """A handler failed or did not reply, or the actor had failed before."""
+    """A handler failed or did not reply, or the actor had failed before. The text says which.
+
+    Examples:
+        >>> cluster.tell(Card, 7, Pay(2**63 - 1))
+        >>> cluster.tell(Card, 7, Pay(1))
+        >>> cluster.flush()
+        Traceback (most recent call last):
+        ringfleet._errors.ActorError: 1 of the tells failed...
+    """
 
 
 class DroppedError(Error):
-    """Over half of a table's rows were late or wild, and nothing has kept them. The others were handled."""
+    """Over half of a table's rows were late, wild or skipped, and nothing has kept them. The others were handled.
+
+    Examples:
+        >>> cluster.tell_table(Card, Pay, payments[::-1], time="at_ms")
+        Traceback (most recent call last):
+        ringfleet._errors.DroppedError: most rows were dropped...
+    """
 
 
 class UnknownOutcomeError(Error):
-    """The messages may or may not be executed. Retry only if they are idempotent."""
+    """The messages may or may not be executed, as after a timeout or a lost node. Retry only if they are idempotent.
+
+    Examples:
+        >>> @rf.actor("silent")
+        ... class Silent:
+        ...     asker: rf.ReplyTo
+        ...
+        ...     def on_read(self, m: Read, ctx: rf.Ctx) -> None:
+        ...         self.asker = ctx.defer_reply()
+        >>> _ = cluster.deploy(Silent, shards=1)
+        >>> cluster.ask(Silent, 7, Read(), timeout=2)
+        Traceback (most recent call last):
+        ringfleet._errors.UnknownOutcomeError: ...
+    """
 
 
 class StreamError(Error):
-    """A subscription or export could not start or continue."""
+    """A subscription, reader, producer or export could not start or continue.
+
+    See the example of [`FencedError`][ringfleet.FencedError].
+    """
 
 
 class ExpiredError(StreamError):
-    """A reader is behind its topic's retention. It can seek to the topic's `start`."""
+    """A reader is behind its topic's retention. It can seek to the topic's `start`.
+
+    Examples:
+        >>> def read_what_is_left(reader: rf.TopicReader) -> list[rf.Record]:
+        ...     while True:
+        ...         try:
+        ...             return reader.read()
+        ...         except rf.ExpiredError:
+        ...             reader.seek(reader.start)
+    """
 
 
 class FencedError(StreamError):
-    """The name of a subscriber or a producer was opened elsewhere, or deleted."""
+    """The name of a subscriber or a producer was opened elsewhere, or deleted.
+
+    Examples:
+        >>> _ = cluster.deploy(Card, set="fenced", durability="journal", shards=4)
+        >>> old, new = cluster.producer("fenced", "march"), cluster.producer("fenced", "march")
+        >>> try:
+        ...     _ = old.send_table(Pay, payments, positions=0), old.flush()
+        ... except rf.StreamError as error:
+        ...     print(type(error).__name__)
+        FencedError
+    """
 
 
 class RewindError(StreamError):
-    """Rows of a producer may be undone. Call `rewind`, and read the source again from the resume positions."""
+    """Rows of a producer may be undone. Call `rewind`, and read the source again from the resume positions.
+
+    See the example of [`Producer`][ringfleet.Producer].
+    """
 
 
 class CompileError(InvalidError):
-    """An actor's code is outside the subset. The text shows the line, and says what to write instead."""
+    """An actor's code is outside the subset.
+
+    Args:
+        text: Shows the line, and says what to write instead.
+        filename: The file of that line, if it is known.
+        lineno: Its number.
+
+    Examples:
+        >>> @rf.actor("unbounded")
+        ... class Unbounded:
+        ...     recent: list[int]
+        >>> rf.build(Unbounded)
+        Traceback (most recent call last):
+        ringfleet._errors.CompileError: a list needs a capacity...
+    """
 
     def __init__(self, text: str, filename: str | None = None, lineno: int | None = None) -> None:
         super().__init__(text)

@@ -13,15 +13,23 @@ from ._types import Table
 
 @dataclass(frozen=True)
 class EventTime:
-    """How a source derives watermarks from its rows.
+    """How a source derives watermarks from its rows. A duration is a `timedelta`, or a text such as "5m".
 
-    `field` has each row's time, in milliseconds unless it has a unit, and a row may be behind an earlier one by `lateness`. Actors get a
-    watermark at each multiple of `every`, which by default is the lateness, and at least a second. A final watermark
-    fires every alarm, unless `keep_open` says that more rows will follow. A table that ends event time must then reach
-    the watermark of those before it.
+    Args:
+        field: The message's field with each row's time, in milliseconds unless it has a unit.
+        lateness: How far a row may be behind an earlier one.
+        every: Actors get a watermark at each multiple of this. By default it is the lateness, and at least a second.
+        idle_after: How long a jump in time waits for later rows to confirm it, in a slow stream.
+        keep_open: More rows will follow. Otherwise a final watermark fires every alarm, and a table that ends event
+            time must reach the watermark of those before it.
+        on_late: Gets tables of the rows that were not sent.
 
-    `on_late` gets the rows that were not sent. In a slow stream, a jump in time waits up to `idle_after` for later rows
-    to confirm it.
+    Examples:
+        >>> late = []
+        >>> time = rf.EventTime("at_ms", on_late=late.append)
+        >>> rows = cluster.tell_table(Card, Pay, payments.iloc[[1, 2, 0]], time=time)
+        >>> rows.diverted, late[0].to_pandas()["at_ms"].tolist()
+        ({'late': 1}, [1000])
     """
 
     field: str

@@ -1,4 +1,25 @@
-"""The annotations of fields. To a type checker, each is the plain `int`, `float`, `str` or `list` that it holds."""
+"""The annotations of fields. To a type checker, each is the plain `int`, `float`, `str` or `list` that it holds.
+
+A store checks the range of a sized integer, and `f32` rounds. Workers merge the messages to one actor that differ only
+in fields with `Sum`, `Min` or `Max`, which must be integers of 32 or 64 bits in a message of at most 32 bytes.
+
+Examples:
+    >>> @rf.record
+    ... class Sizes:
+    ...     unsigned: tuple[rf.u8, rf.u16, rf.u32, rf.u64] = (0, 0, 0, 0)
+    ...     signed: tuple[rf.i8, rf.i16, rf.i32, rf.i64] = (0, 0, 0, 0)
+    ...     floats: tuple[rf.f32, rf.f64] = (0.1, 0.1)
+    >>> Sizes().floats
+    (0.10000000149011612, 0.1)
+    >>> Sizes(unsigned=(256, 0, 0, 0))
+    Traceback (most recent call last):
+    OverflowError: ...
+    >>> @rf.message
+    ... class Served:
+    ...     requests: rf.Sum[int]
+    ...     fastest_us: rf.Min[rf.u32]
+    ...     slowest_us: rf.Max[rf.u32]
+"""
 
 # ruff: noqa: PYI042
 from __future__ import annotations
@@ -32,20 +53,33 @@ class Merge:
 
 
 u8: TypeAlias = Annotated[int, Width("U8")]
+"""An unsigned integer of 8 bits."""
 u16: TypeAlias = Annotated[int, Width("U16")]
+"""An unsigned integer of 16 bits."""
 u32: TypeAlias = Annotated[int, Width("U32")]
+"""An unsigned integer of 32 bits."""
 u64: TypeAlias = Annotated[int, Width("U64")]
+"""An unsigned integer of 64 bits. As a key, it is a key's hash."""
 i8: TypeAlias = Annotated[int, Width("I8")]
+"""A signed integer of 8 bits."""
 i16: TypeAlias = Annotated[int, Width("I16")]
+"""A signed integer of 16 bits."""
 i32: TypeAlias = Annotated[int, Width("I32")]
+"""A signed integer of 32 bits."""
 i64: TypeAlias = Annotated[int, Width("I64")]
+"""A signed integer of 64 bits, as `int` is."""
 f32: TypeAlias = Annotated[float, Width("F32")]
+"""A float of 32 bits."""
 f64: TypeAlias = Annotated[float, Width("F64")]
+"""A float of 64 bits, as `float` is."""
 
 _T = TypeVar("_T", bound=int)
 Sum: TypeAlias = Annotated[_T, Merge(1)]
+"""`Sum[int]` is a field whose values are added when messages merge."""
 Min: TypeAlias = Annotated[_T, Merge(2)]
+"""`Min[int]` keeps the least value."""
 Max: TypeAlias = Annotated[_T, Merge(3)]
+"""`Max[int]` keeps the greatest value."""
 
 if TYPE_CHECKING:
     from typing import Annotated as Bounded
@@ -55,7 +89,19 @@ else:
     class Bounded:
         """`Bounded[str, 16]` holds up to 16 bytes of UTF-8, and `Bounded[list[int], 8]` up to 8 elements.
 
-        It bounds a dict, Counter, defaultdict, OrderedDict, set or deque in the same way.
+        It bounds a dict, Counter, defaultdict, OrderedDict, set, deque or the first axis of an array in the same way. A
+        handler that exceeds the bound faults.
+
+        Attributes:
+            is_fixed: Whether the length is exact.
+
+        Examples:
+            >>> @rf.record
+            ... class Visit:
+            ...     city: rf.Bounded[str, 16]
+            ...     prices: rf.Bounded[list[int], 8]
+            >>> Visit("Oslo", [250, 90])
+            Visit(city='Oslo', prices=[250, 90])
         """
 
         is_fixed = False
@@ -66,6 +112,17 @@ else:
             return Annotated[arguments[0], Capacity(arguments[1], cls.is_fixed)]
 
     class Fixed(Bounded):
-        """`Fixed[list[int], 8]` always holds 8 elements, and `Fixed[deque[int], 8]` is a deque with `maxlen=8`."""
+        """`Fixed[list[int], 8]` always holds 8 elements, and `Fixed[deque[int], 8]` is a deque with `maxlen=8`.
+
+        Examples:
+            >>> @rf.actor("week")
+            ... class Week:
+            ...     days: rf.Fixed[list[int], 7]
+            ...
+            ...     def on_pay(self, m: Pay) -> None:
+            ...         self.days[m.at_ms // 86_400_000 % 7] += m.cents
+            >>> Week().days
+            [0, 0, 0, 0, 0, 0, 0]
+        """
 
         is_fixed = True

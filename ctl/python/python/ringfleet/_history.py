@@ -102,15 +102,44 @@ def backfill(
     progress: bool | None = None,
     **options: Unpack[ReadOptions],
 ) -> Table:
-    """Runs an actor class, or a package's file, over its history, and returns a row of features for each label, in their order.
+    """Runs an actor over its history, in this process, and computes the features of each label. No cluster is needed.
 
-    Each label becomes the message `read`, which the actor of its `key` answers after the events before the label's `time`.
-    Rows are tables, or paths of files or folders, in any order. Beyond `memory_mib` they are sorted on disk. No cluster is needed.
-    An option applies to each message that has its field; `Input` gives rows their own. Keys are read as in a set of the
-    class's `key_type`, or of the one given here.
+    A label sees the events of its key before its time, to the nanosecond that the rows have. A copy of the actor
+    answers it, so it changes nothing. Up to 8 cores share the keys, with the same result.
 
-    With `on_failure="skip"`, an event or watermark that faults has no effect. `on_skip` gets the `key`, `row`, `fault` and
-    `line` of each; without it, a warning counts them.
+    Args:
+        actor: An actor class, or the path of a package, such as that of a Rust type.
+        history: Maps each message, by class or name, to its rows in any order: a table, paths, or an
+            [`Input`][ringfleet.Input]. Events of one time keep the order of the mapping, and then of their rows.
+        read: The message that each label becomes.
+        labels: Rows with a key and a time.
+        time: The field of event time in every message. Times before 1970 are not supported. An actor that handles
+            watermarks gets them as by this [`EventTime`][ringfleet.EventTime], but only events move them, so a label
+            fires no alarm. What handlers publish is dropped.
+        key: The column of the keys, or a list of several. A named pandas index counts as a column.
+        key_type: As for [`actor`][ringfleet.actor], if the class declares none.
+        key_form: Whether a key such as "007" is a number ("u64") or "text". "auto" refuses it as ambiguous.
+        tables: The data of each shared table or model that the handlers read. None gives an empty table.
+        on_failure: With "skip", an event or watermark that faults has no effect, and a warning counts them.
+        on_skip: Instead of that warning, it gets a dict for each: `key`, `row` ("row 2 of Pay"), `fault`, `line`.
+        memory_mib: The memory for sorting the history, and again for the labels. The rest goes to `TMPDIR`. The actors
+            and the result are in memory.
+        progress: Whether to show a progress bar; by default in a terminal or notebook.
+        **options: The [options for reading rows][ringfleet._reading.ReadOptions]. Each applies to every message that
+            has its field.
+
+    Returns:
+        The reply to each label, in their order.
+
+    Raises:
+        InvalidError: A row is unreadable (a null key, over-long text), also with "skip"; the inputs' times seem to be
+            in different units; or a handler cannot be replayed.
+        ActorError: A handler faulted, at the line, key and row in the text. With "skip" only a label's does that.
+
+    Examples:
+        >>> labels = pd.DataFrame({"key": [7, 7], "at_ms": [3000, 4000]})
+        >>> rf.backfill(Card, {Pay: payments}, Read, labels, time="at_ms").to_pandas()["cents"].tolist()
+        [250, 300]
     """
     if on_failure not in ("stop", "skip"):
         raise InvalidError(f'`on_failure` of a backfill is "stop" or "skip", and not {on_failure!r}')

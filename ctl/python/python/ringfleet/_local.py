@@ -74,9 +74,30 @@ def _stop(janitor: subprocess.Popen[bytes], owner: int) -> None:
 class LocalCluster:
     """Starts a coordinator and nodes as processes, in a temporary folder. The command line's contexts are left alone.
 
-    `devices` is as in `ringfleet dev up`. `binary` is a build with your own actor types; by default it is the wheel's.
-    A node that is lost is replaced after `lease_ms`. The default lets it outlast a machine that is busy with training.
-    If `auto` leaves an NVIDIA GPU unused, a `RuntimeWarning` gives the reason and the remedy.
+    It ends with its `with` block or with the interpreter.
+
+    Args:
+        nodes: The number of nodes, which are named `n1`, `n2` and so on.
+        workers: The worker threads of each node's CPU device.
+        devices: As in `ringfleet dev up`. If "auto" leaves an NVIDIA GPU unused, a `RuntimeWarning` gives the reason
+            and the remedy, once in a process. Naming the devices, or an empty `CUDA_VISIBLE_DEVICES`, silences it.
+        binary: A build of the command with your own actor types; by default the wheel's, or else that on the `PATH`.
+        lease_ms: A node that is lost is replaced after this time. The default lets it outlast a machine that is busy
+            with training.
+
+    Raises:
+        ConfigError: The command cannot be found.
+        Error: The cluster did not start.
+
+    Examples:
+        >>> own = rf.LocalCluster(devices="cpu")
+        >>> own.apply("counter", {"type": "counter", "shards": 4})
+        >>> own.connect().ask("counter", 7, "Read")["total"]
+        0
+        >>> "counter" in own.run("get", "sets")
+        True
+        >>> own.kill("n1")
+        >>> own.close()
     """
 
     def __init__(
@@ -112,7 +133,21 @@ class LocalCluster:
             raise
 
     def run(self, *arguments: str, input: str = "") -> str:
-        """Runs a `ringfleet` command on this cluster, and returns what it has printed."""
+        """Runs a `ringfleet` command on this cluster, with a deadline of a minute unless it has its own.
+
+        Args:
+            *arguments: The words after `ringfleet`.
+            input: Its standard input.
+
+        Returns:
+            Its standard output.
+
+        Raises:
+            InvalidError: The exit code is 2.
+            RefusedError: It is 3, or the cluster is closed.
+            UnknownOutcomeError: It is 4.
+            Error: The command has failed otherwise.
+        """
         return self._run(*arguments, input=input).stdout
 
     def _run(self, *arguments: str, input: str = "") -> subprocess.CompletedProcess[str]:
@@ -127,12 +162,24 @@ class LocalCluster:
         return done
 
     def apply(self, name: str, spec: Mapping[str, object]) -> None:
-        """Creates or updates an actor set from the `spec` of its manifest, and waits until it runs."""
+        """Creates or updates an actor set, and waits until it runs. It raises as `run` does.
+
+        Args:
+            name: The set's name.
+            spec: The `spec` of its manifest.
+        """
         manifest = {"apiVersion": "ringfleet.io/v1alpha1", "kind": "ActorSet", "metadata": {"name": name}}
         self.run("apply", "-f", "-", input=json.dumps({**manifest, "spec": dict(spec)}))
 
     def kill(self, process: str) -> None:
-        """Ends a process such as `n2` by SIGKILL, to try a failure. It is not started again."""
+        """Ends a process by SIGKILL, to try a failure. It is not started again.
+
+        Args:
+            process: Its name, such as "n2".
+
+        Raises:
+            InvalidError: No such process runs.
+        """
         processes = json.loads(self.run("-o", "json", "dev", "status", f"--dir={self.config.parent / 'dev'}"))
         pid = next((it["pid"] for it in processes if it["name"] == process), None)
         if not pid:
@@ -140,7 +187,17 @@ class LocalCluster:
         os.kill(pid, signal.SIGKILL)
 
     def connect(self, *, timeout: float = 60.0) -> Connection:
-        """Connects as the operator. The connection is closed with the cluster."""
+        """Connects as the operator.
+
+        Args:
+            timeout: Seconds for connecting, and for each later wait for the cluster.
+
+        Returns:
+            A connection, which is closed with the cluster.
+
+        Raises:
+            RefusedError: The cluster is closed.
+        """
         if not self._stop.alive:
             raise RefusedError("the local cluster is closed")
         self._connections.append(connect("dev", config=self.config, timeout=timeout))

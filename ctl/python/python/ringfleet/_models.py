@@ -29,7 +29,19 @@ else:
 
 
 class ModelOptions(TypedDict, total=False):
-    """What the file of a model does not say. All but `sample` and `predictions` are options of `ringfleet table put` too."""
+    """The keywords of `put_table` for what the file of a model does not say.
+
+    Attributes:
+        sample: Rows of features. The model is refused unless it scores them as its library does.
+        predictions: The library's results for the sample. A file needs them, since it cannot predict.
+        tolerance: The relative difference that the check accepts; by default 1e-5.
+        missing: The value that XGBoost took for a missing one in training.
+        rounds: Whether an XGBoost model that stopped early ends at its "best" round, or uses "all".
+        precision: "f64" if LightGBM or histogram gradient boosting was trained on float64 decimals.
+        features: New names for the model's features, in its order.
+        categories: The categories of each feature in the order of their codes, if the file lacks them.
+        category_values: Whether numbers in a categorical feature are the categories themselves, or their codes.
+    """
 
     sample: object
     predictions: object

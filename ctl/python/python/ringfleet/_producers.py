@@ -50,11 +50,15 @@ class _Base:
 
     @property
     def partitions(self) -> list[int]:
-        """Those that the set knew at the open or the last rewind."""
+        """The partitions that the set knew at the open or the last rewind."""
         return list(self._positions)
 
     def resume_position(self, partition: int = 0) -> int:
-        """The first position that the source must deliver, as of the open or the last rewind. It is 0 for a new partition."""
+        """Returns the first position that the source must deliver, as of the open or the last rewind.
+
+        Args:
+            partition: The source's partition. A new one begins at 0.
+        """
         return self._positions.get(partition, 0)
 
     def _take_turn(self) -> None:
@@ -131,8 +135,36 @@ class _Base:
 class Producer(_Base):
     """Sends rows with positions to a durable set, so that each takes effect once, whatever crashes.
 
-    Read each partition of the source from its `resume_position`. It must give the same row at the same position every time.
-    After `RewindError`, call `rewind` and do that again. A call that has failed or was interrupted may be repeated.
+    [`Connection.producer`][ringfleet.Connection.producer] opens one. Read each partition of the source from its
+    `resume_position`. It must give the same row at the same position every time. A call that has failed or was
+    interrupted may be repeated. The end of a `with` block closes the producer, but after an exception it does not end
+    event time.
+
+    Raises:
+        RewindError: From any call that sends or waits, as are the others. Call `rewind`, and read from the resume
+            positions again.
+        BusyError: A shard is full. Make room, and go on as after `RewindError`.
+        FencedError: The name was opened elsewhere, or forgotten.
+        UnknownOutcomeError: The set made no progress for the connection's timeout.
+
+    Examples:
+        >>> _ = cluster.deploy(Card, set="ledger", durability="journal", shards=4)
+        >>> with cluster.producer("ledger", "march") as producer:
+        ...     while True:
+        ...         try:
+        ...             start = producer.resume_position()
+        ...             _ = producer.send_table(Pay, payments[start:], positions=start)
+        ...             print(producer.flush().handled)
+        ...             break
+        ...         except rf.RewindError:
+        ...             producer.rewind()
+        3
+        >>> producer = cluster.producer("ledger", "march")
+        >>> producer.partitions, producer.resume_position()
+        ([0], 3)
+        >>> producer.advance(10)
+        >>> producer.check(), producer.flush(), producer.durable_position(), producer.close()
+        (0, 0, 10, 0)
     """
 
     def _run(self, steps: _Steps[_T]) -> _T:
@@ -159,27 +191,66 @@ class Producer(_Base):
         key_form: KeyForm = "auto",
         **options: Unpack[ReadOptions],
     ) -> RowCounts:
-        """Queues one message per row, without those that the set has already, and returns `rows`.
+        """Queues one message per row, without those that the set has already.
 
-        `positions` is that of the first row, which the others follow, or the name of a column. They must ascend within a
-        partition, also from table to table, and may have gaps.
+        With event time, a jump in time waits for later tables, a `flush`, or a `check` after `idle_after`. `on_late`
+        gets rows before the position passes them, so a crash may repeat some.
+
+        Args:
+            message: The message's class or name.
+            table: A PyArrow table or dataset, a pandas or Polars frame, lazy or not, or paths of files or folders.
+            positions: That of the first row, which the others follow, or the name of a table's column. They must ascend
+                within a partition, also from table to table, and may have gaps.
+            partition: The source's partition.
+            key: The column of the keys, or a list of several. A named pandas index counts as a column.
+            key_form: Whether a key such as "007" is a number ("u64") or "text". "auto" refuses it as ambiguous.
+            **options: The [options for reading rows][ringfleet._reading.ReadOptions].
+
+        Returns:
+            The counts since the open.
+
+        Raises:
+            InvalidError: A value or a position is wrong.
         """
         return self._run(self._send_table(Reading(message, table, key, options), positions, partition, key_form))
 
     def advance(self, position: SupportsIndex, *, partition: int = 0) -> None:
-        """Says that the partition has no further rows below this position."""
+        """Says that a partition has no further rows below a position.
+
+        Args:
+            position: The lowest position that a later row may have.
+            partition: The source's partition.
+        """
         self._run(self._advance(position, partition))
 
     def check(self) -> RowCounts:
-        """Call it while the source is idle. It raises if the producer must rewind or stop, and sends rows that have waited."""
+        """Raises if the producer must rewind or stop, and sends rows that have waited.
+
+        Call it while the source is idle.
+
+        Returns:
+            The counts since the open.
+        """
         return self._run(self._work(self._native.check()))
 
     def flush(self) -> RowCounts:
-        """Waits until all rows are durable. Raises if any has failed since the last flush, and the producer goes on then."""
+        """Waits until all rows are durable.
+
+        Returns:
+            The counts since the open.
+
+        Raises:
+            ActorError: Rows have failed since the last flush. They are not sent again, and the producer goes on.
+            DroppedError: Over half of the rows were late.
+        """
         return self._run(self._flush())
 
     def durable_position(self, partition: int = 0) -> int:
-        """No crash undoes the rows below it, so the source may drop them."""
+        """Returns the position below which no crash undoes a row, so that the source may drop those.
+
+        Args:
+            partition: The source's partition.
+        """
         return self._native.durable_position(_number("a partition", partition, 32)).wait()
 
     def rewind(self) -> None:
@@ -187,7 +258,11 @@ class Producer(_Base):
         self._run(self._rewind())
 
     def close(self) -> RowCounts:
-        """Ends event time unless it has `keep_open`, and flushes. If it raises, the producer stays open."""
+        """Ends event time unless it has `keep_open`, and flushes. If it raises, the producer stays open.
+
+        Returns:
+            The counts since the open.
+        """
         return self._run(self._close())
 
     def __enter__(self) -> Producer:
@@ -204,7 +279,7 @@ class Producer(_Base):
 
 @final
 class AsyncProducer(_Base):
-    """`ringfleet.Producer` for asyncio. A call that was cancelled may be repeated."""
+    """[`Producer`][ringfleet.Producer] for asyncio. A call that was cancelled may be repeated."""
 
     async def _run(self, steps: _Steps[_T]) -> _T:
         self._take_turn()
@@ -230,35 +305,31 @@ class AsyncProducer(_Base):
         key_form: KeyForm = "auto",
         **options: Unpack[ReadOptions],
     ) -> RowCounts:
-        """Queues one message per row, without those that the set has already, and returns `rows`.
-
-        `positions` is that of the first row, which the others follow, or the name of a column. They must ascend within a
-        partition, also from table to table, and may have gaps.
-        """
+        """See [`Producer.send_table`][ringfleet.Producer.send_table]."""
         return await self._run(self._send_table(Reading(message, table, key, options), positions, partition, key_form))
 
     async def advance(self, position: SupportsIndex, *, partition: int = 0) -> None:
-        """Says that the partition has no further rows below this position."""
+        """See [`Producer.advance`][ringfleet.Producer.advance]."""
         await self._run(self._advance(position, partition))
 
     async def check(self) -> RowCounts:
-        """Call it while the source is idle. It raises if the producer must rewind or stop, and sends rows that have waited."""
+        """See [`Producer.check`][ringfleet.Producer.check]."""
         return await self._run(self._work(self._native.check()))
 
     async def flush(self) -> RowCounts:
-        """Waits until all rows are durable. Raises if any has failed since the last flush, and the producer goes on then."""
+        """See [`Producer.flush`][ringfleet.Producer.flush]."""
         return await self._run(self._flush())
 
     async def durable_position(self, partition: int = 0) -> int:
-        """No crash undoes the rows below it, so the source may drop them."""
+        """See [`Producer.durable_position`][ringfleet.Producer.durable_position]."""
         return await awaited(self._native.durable_position(_number("a partition", partition, 32)))
 
     async def rewind(self) -> None:
-        """Reads the resume positions again. Unlike a new open, it never takes the name back from a newer holder."""
+        """See [`Producer.rewind`][ringfleet.Producer.rewind]."""
         await self._run(self._rewind())
 
     async def close(self) -> RowCounts:
-        """Ends event time unless it has `keep_open`, and flushes. If it raises, the producer stays open."""
+        """See [`Producer.close`][ringfleet.Producer.close]."""
         return await self._run(self._close())
 
     async def __aenter__(self) -> AsyncProducer:

@@ -28,10 +28,17 @@ _BY_NAME = ("columns", "defaults", "units")
 
 
 class ReadOptions(TypedDict, total=False):
-    """`columns` maps fields to the columns that hold them, and `defaults` to the values of absent columns and nulls.
+    """The keywords of every call that takes rows. They are the options of `ringfleet load`.
 
-    `units` has the unit of time of a column of numbers, or of a field whose name does not end in one. `decimal` is the
-    decimal mark of numbers that are text. The others are for files.
+    Attributes:
+        columns: Maps fields to the columns that hold them. Other fields come from the columns of their names.
+        defaults: Maps fields to the values of absent columns and of nulls.
+        units: The unit of time of a column of numbers, or of a field whose name does not end in one.
+        decimal: The decimal mark of numbers that are text.
+        format: That of files, if it is not to be detected.
+        encoding: That of text files, such as "windows-1252".
+        verbatim: Keep the apostrophe that an export to CSV puts before text that looks like a formula.
+        no_quotes: Take quotes in CSV for text.
     """
 
     columns: Mapping[str, str] | None
@@ -55,7 +62,23 @@ def _checked(options: ReadOptions) -> dict[str, Any]:
 
 
 class Input:
-    """Rows with options of their own, for a call with several inputs. They take precedence over the call's."""
+    """Rows with options of their own, for a call with several inputs. They take precedence over the call's.
+
+    Args:
+        data: A table, or paths of files or folders.
+        key: The column of the keys, or a list of several.
+        time: The message's field of event time.
+        **options: The [options for reading rows][ringfleet._reading.ReadOptions].
+
+    Raises:
+        TypeError: There is no such option.
+        InvalidError: `columns`, `defaults` or `units` is not a dict.
+
+    Examples:
+        >>> orders = pd.DataFrame({"user": [7], "price": [250], "at_ms": [1000]})
+        >>> cluster.tell_table(Card, Pay, rf.Input(orders, key="user", columns={"cents": "price"}))
+        1
+    """
 
     def __init__(
         self, data: Data, *, key: KeyColumns | None = None, time: str | None = None, **options: Unpack[ReadOptions]

@@ -19,10 +19,37 @@ _BATCH_ROWS = 65_536
 
 @final
 class Scorer:
-    """Puts a tree model into the cluster, for a set of the type `scorer`. Needs NumPy and PyArrow.
+    """Puts a tree model into the cluster, for a set of the built-in type `scorer`. It needs NumPy and PyArrow.
 
-    `features` names the columns in the model's order; by default the model has their names. With a `sample` of rows,
-    a model that does not score them as its library does is refused. The other options are those of `put_table`.
+    A cluster has one such model at a time, the table `scorer.model`. Features that depend on earlier messages need your
+    own actor, and a [`Model`][ringfleet.Model].
+
+    Args:
+        cluster: A connection with the operator role.
+        model: A model of at most 64 features and 32 outputs, or its file.
+        features: The columns in the model's order; by default the model has their names, or they go by position.
+        set: The set that scores. Callers that score at the same time each need their own, because each row of a batch
+            has an actor.
+        sample: Rows of features. The model is refused unless it scores them as its library does.
+        predictions: As among the [options of a model][ringfleet._models.ModelOptions].
+        tolerance: Likewise.
+        missing: Likewise.
+        rounds: Likewise.
+        categories: Likewise.
+        category_values: Likewise. If it is unclear, numbers are codes, with a warning.
+
+    Attributes:
+        version: The model's version in the table.
+
+    Raises:
+        InvalidError: The model is not supported, or fails the check of its sample.
+
+    Examples:
+        >>> from sklearn.tree import DecisionTreeRegressor
+        >>> model = DecisionTreeRegressor().fit(payments[["cents"]], [1.0, 0.0, 0.0])
+        >>> local.apply("scorer", {"type": "scorer", "shards": 4})
+        >>> rf.Scorer(cluster, model).score(payments).tolist()
+        [1.0, 0.0, 0.0]
     """
 
     def __init__(
@@ -53,9 +80,18 @@ class Scorer:
         self.version = table_version(*put.wait()).version
 
     def score(self, frame: Any) -> Any:
-        """Returns a NumPy array with the score of each row, or with a column for each of several outputs.
+        """Scores rows. Each is sent once for each output, so many outputs are slower.
 
-        `frame` is a pandas or Polars DataFrame, a PyArrow table, a NumPy array or a SciPy sparse matrix.
+        Args:
+            frame: A pandas or Polars DataFrame, a PyArrow table, a NumPy array or a SciPy sparse matrix. A null is a
+                missing value, and so is an unseen category.
+
+        Returns:
+            A NumPy array with the score of each row, or with a column for each of several outputs.
+
+        Raises:
+            InvalidError: A column is missing or wrong, or the set does not exist.
+            RefusedError: Another caller has used the set meanwhile, or the model has been replaced.
         """
         import numpy
 

@@ -97,46 +97,95 @@ class _Window(Summary):
     def add(self, at_ms: int, value: float = 1.0) -> bool:
         """Adds an event to its bucket.
 
-        Returns False if that bucket has expired. A value that is not finite is skipped.
+        Args:
+            at_ms: The event's time.
+            value: Its value. One that is not finite is skipped.
+
+        Returns:
+            False if that bucket has expired.
         """
 
     @_method
     def count(self, at_ms: int) -> int:
-        """The number of events in the window that ends with the bucket of `at_ms`."""
+        """Returns the number of events in the window.
+
+        Args:
+            at_ms: The window ends with the bucket of this time.
+        """
 
     @_method
     def sum(self, at_ms: int) -> float:
-        """The sum of the values in the window."""
+        """Returns the sum of the values in the window.
+
+        Args:
+            at_ms: The window ends with the bucket of this time.
+        """
 
     @_method
     def mean(self, at_ms: int) -> float:
-        """The mean of the values in the window, or NaN if it is empty."""
+        """Returns the mean of the values in the window, or NaN if it is empty.
+
+        Args:
+            at_ms: The window ends with the bucket of this time.
+        """
 
     @_method
     def variance(self, at_ms: int) -> float:
-        """The sample variance of the values in the window, or NaN if there are fewer than two."""
+        """Returns the sample variance of the values in the window, or NaN if there are fewer than two.
+
+        Args:
+            at_ms: The window ends with the bucket of this time.
+        """
 
     @_method
     def minimum(self, at_ms: int) -> float:
-        """The least value in the window, or NaN if it is empty."""
+        """Returns the least value in the window, or NaN if it is empty.
+
+        Args:
+            at_ms: The window ends with the bucket of this time.
+        """
 
     @_method
     def maximum(self, at_ms: int) -> float:
-        """The greatest value in the window, or NaN if it is empty."""
+        """Returns the greatest value in the window, or NaN if it is empty.
+
+        Args:
+            at_ms: The window ends with the bucket of this time.
+        """
 
     @_method
     def covers(self, at_ms: int) -> bool:
-        """Whether no bucket of the window at `at_ms` has expired."""
+        """Returns whether no bucket of the window has expired.
+
+        Args:
+            at_ms: The window ends with the bucket of this time.
+        """
 
     @_method
     def end_ms(self) -> int:
-        """The end of the bucket of the latest event."""
+        """Returns the end of the bucket of the latest event."""
 
 
 class Sliding(_Window):
-    """A sliding window: statistics of the last `length` of event time.
+    """A sliding window: statistics of the latest stretch of event time. It advances by one bucket at a time.
 
-    The window advances by one bucket at a time. Older buckets are kept for `lateness`.
+    Args:
+        length: A `timedelta`, or a text such as "1h".
+        buckets: The number of its steps, of 36 bytes each.
+        lateness: How long older buckets are kept. One is kept in any case.
+
+    Raises:
+        InvalidError: The buckets are not whole milliseconds, or exceed a state's 4,096 bytes.
+
+    Examples:
+        >>> spent = rf.Sliding("1m", buckets=6)
+        >>> spent.add(5_000, 10), spent.add(25_000, 30)
+        (True, True)
+        >>> spent.count(30_000), spent.sum(30_000), spent.mean(30_000), spent.variance(30_000)
+        (2, 40.0, 20.0, 200.0)
+        >>> spent.minimum(60_000), spent.maximum(60_000), spent.covers(60_000), spent.end_ms()
+        (30.0, 30.0, True, 30000)
+        >>> spent.reset()
     """
 
     def __init__(self, length: Duration, buckets: int = 12, *, lateness: Duration = "0s") -> None:
@@ -144,9 +193,21 @@ class Sliding(_Window):
 
 
 class Tumbling(_Window):
-    """A tumbling window: statistics of periods of this `length`, counted from 1970.
+    """A tumbling window: statistics of periods that are counted from 1970. Each period is one bucket, of 36 bytes.
 
-    The previous period is kept, and older ones for `lateness`.
+    Args:
+        length: A period, as a `timedelta` or a text such as "1d".
+        lateness: How long older periods are kept. The previous one is kept in any case.
+
+    Raises:
+        InvalidError: The length is 0, or the periods exceed a state's 4,096 bytes.
+
+    Examples:
+        >>> spent = rf.Tumbling("1m")
+        >>> spent.add(59_000, 10), spent.add(61_000, 30)
+        (True, True)
+        >>> spent.sum(0), spent.sum(60_000)
+        (10.0, 30.0)
     """
 
     def __init__(self, length: Duration, *, lateness: Duration = "0s") -> None:
@@ -154,82 +215,169 @@ class Tumbling(_Window):
 
 
 class Decay(Summary):
-    """An exponentially decaying sum: each value's weight halves every `half_life`."""
+    """An exponentially decaying sum, of 24 bytes. No event is too old for it.
+
+    Args:
+        half_life: Each value's weight halves in this time: a `timedelta`, or a text such as "1h".
+
+    Raises:
+        InvalidError: The half-life is below a millisecond.
+
+    Examples:
+        >>> spent = rf.Decay("1s")
+        >>> spent.add(1000, 80)
+        >>> spent.sum(3000), spent.weight(3000), spent.mean(), spent.end_ms()
+        (20.0, 0.25, 80.0, 1000)
+    """
 
     def __init__(self, half_life: Duration) -> None:
         super().__init__(decay=duration_text(half_life))
 
     @_method
     def add(self, at_ms: int, value: float = 1.0) -> None:
-        """Adds an event with the weight of its age. A value that is not finite is skipped."""
+        """Adds an event with the weight of its age.
+
+        Args:
+            at_ms: The event's time.
+            value: Its value. One that is not finite is skipped.
+        """
 
     @_method
     def sum(self, at_ms: int) -> float:
-        """The weighted sum at `at_ms`, or at the time of the latest event if that is later."""
+        """Returns the weighted sum.
+
+        Args:
+            at_ms: The time of the weights, unless the latest event is later.
+        """
 
     @_method
     def weight(self, at_ms: int) -> float:
-        """The sum of the weights, which is a decaying count, at the same time as `sum`."""
+        """Returns the sum of the weights, which is a decaying count.
+
+        Args:
+            at_ms: As for `sum`.
+        """
 
     @_method
     def mean(self) -> float:
-        """The weighted mean, or NaN."""
+        """Returns the weighted mean, or NaN."""
 
     @_method
     def end_ms(self) -> int:
-        """The time of the latest event."""
+        """Returns the time of the latest event."""
 
 
 class Last(Summary):
-    """The `size` latest values by event time."""
+    """The latest values by event time.
+
+    Args:
+        size: Their number. Each takes 16 bytes.
+
+    Raises:
+        InvalidError: The size is 0, or exceeds a state's 4,096 bytes.
+
+    Examples:
+        >>> recent = rf.Last(2)
+        >>> recent.add(2000, 20), recent.add(3000, 30), recent.add(1000, 10)
+        (True, True, False)
+        >>> recent.count(), recent.value(), recent.time_ms(1), recent.sum(), recent.mean()
+        (2, 30.0, 2000, 50.0, 25.0)
+    """
 
     def __init__(self, size: int) -> None:
         super().__init__(last=size)
 
     @_method
     def add(self, at_ms: int, value: float) -> bool:
-        """Inserts an event by its time. Returns False if the list is full and all its events are later."""
+        """Inserts an event by its time.
+
+        Args:
+            at_ms: The event's time.
+            value: Its value.
+
+        Returns:
+            False if the list is full and all its events are later.
+        """
 
     @_method
     def count(self) -> int:
-        """The number of values in the list."""
+        """Returns the number of values in the list."""
 
     @_method
     def value(self, age: int = 0) -> float:
-        """The value at index `age`, where 0 is the latest, or NaN if there is none."""
+        """Returns a value, or NaN if there is none.
+
+        Args:
+            age: Its index, where 0 is the latest.
+        """
 
     @_method
     def time_ms(self, age: int = 0) -> int:
-        """The time of the value at index `age`, or 0 if there is none."""
+        """Returns the time of a value, or 0 if there is none.
+
+        Args:
+            age: Its index, where 0 is the latest.
+        """
 
     @_method
     def sum(self) -> float:
-        """The sum of the values."""
+        """Returns the sum of the values."""
 
     @_method
     def mean(self) -> float:
-        """The mean of the values, or NaN if there is none."""
+        """Returns the mean of the values, or NaN if there is none."""
 
 
 class Distinct(Summary):
-    """Counts distinct items by HyperLogLog, with a relative standard error of `1.04 / sqrt(registers)`."""
+    """Counts distinct items by HyperLogLog, with a relative standard error of `1.04 / sqrt(registers)`.
+
+    Args:
+        registers: A power of two from 16 to 2,048. Each takes a byte.
+
+    Raises:
+        InvalidError: It is another number.
+
+    Examples:
+        >>> shops = rf.Distinct()
+        >>> for shop in ("bakery", "garage", "bakery"):
+        ...     shops.add(shop)
+        >>> round(shops.estimate())
+        2
+    """
 
     def __init__(self, registers: int = 256) -> None:
         super().__init__(distinct=registers)
 
     @_method
     def add(self, item: int | str) -> None:
-        """Adds an item. Here and as a key of `Top` and `Map`, a text stands for its 64-bit FNV-1a hash."""
+        """Adds an item.
+
+        Args:
+            item: An `rf.u64` or a text. Here and as a key of `Top` and `Map`, a text stands for its 64-bit FNV-1a hash.
+        """
 
     @_method
     def estimate(self) -> float:
-        """The estimated number of distinct items."""
+        """Returns the estimated number of distinct items."""
 
 
 class Quantiles(Summary):
-    """A log-linear histogram of values from `low` to `high`.
+    """A log-linear histogram, of 4 bytes a bucket.
 
-    A quantile `x` is off by at most `error * (1 + abs(x))`.
+    Args:
+        high: The end of its range, at least 0.
+        low: The start of its range, at most 0.
+        error: A quantile `x` is off by at most `error * (1 + abs(x))`, so choose a unit in which values exceed 1.
+
+    Raises:
+        InvalidError: The range lacks 0, the error is too small, or the buckets exceed a state's 4,096 bytes.
+
+    Examples:
+        >>> prices = rf.Quantiles(1000)
+        >>> all(prices.add(price) for price in range(1, 101))
+        True
+        >>> prices.count(), 47 < prices.quantile(0.5) < 53
+        (100, True)
     """
 
     def __init__(self, high: float, *, low: float = 0.0, error: float = 0.05) -> None:
@@ -237,113 +385,254 @@ class Quantiles(Summary):
 
     @_method
     def add(self, value: float) -> bool:
-        """Counts a value. Returns False if it is out of range. A value that is not finite is skipped."""
+        """Counts a value.
+
+        Args:
+            value: One beyond the range counts at its end, and one that is not finite is skipped.
+
+        Returns:
+            False if it is out of range.
+        """
 
     @_method
     def count(self) -> int:
-        """The number of values."""
+        """Returns the number of values."""
 
     @_method
     def quantile(self, q: float) -> float:
-        """The approximate `q`-quantile, by nearest rank, or NaN without values."""
+        """Returns an approximate quantile, by nearest rank, or NaN without values.
+
+        Args:
+            q: From 0 to 1.
+        """
 
 
 class Top(Summary):
-    """The `size` heaviest keys, by Space-Saving. Every key with more than `1 / size` of all weight is listed."""
+    """The heaviest keys, by Space-Saving. Every key with more than `1 / size` of all weight is listed.
+
+    Args:
+        size: The number of listed keys. Each takes 24 bytes.
+
+    Raises:
+        InvalidError: The size is 0, or exceeds a state's 4,096 bytes.
+
+    Examples:
+        >>> shops = rf.Top(2)
+        >>> shops.add(7, 250)
+        >>> shops.add(8, 90)
+        >>> shops.count(), shops.key(), shops.weight(), shops.error(), shops.estimate(8)
+        (2, 7, 250, 0, 90)
+    """
 
     def __init__(self, size: int) -> None:
         super().__init__(top=size)
 
     @_method
     def add(self, key: int | str, weight: int = 1) -> None:
-        """Adds to the weight of a key."""
+        """Adds to the weight of a key.
+
+        Args:
+            key: An `rf.u64` or a text.
+            weight: The amount to add.
+        """
 
     @_method
     def count(self) -> int:
-        """The number of listed keys."""
+        """Returns the number of listed keys."""
 
     @_method
     def key(self, rank: int = 0) -> int:
-        """The key of this rank, where 0 is the heaviest, or 0 if there is none."""
+        """Returns a listed key, a text's hash, or 0 if there is none.
+
+        Args:
+            rank: Its index, where 0 is the heaviest.
+        """
 
     @_method
     def weight(self, rank: int = 0) -> int:
-        """An upper bound on the weight of the key of this rank, or 0 if there is none."""
+        """Returns an upper bound on the weight of a listed key, or 0 if there is none.
+
+        Args:
+            rank: Its index, where 0 is the heaviest.
+        """
 
     @_method
     def error(self, rank: int = 0) -> int:
-        """The most by which `weight` overestimates the key of this rank."""
+        """Returns the most by which `weight` overestimates a listed key.
+
+        Args:
+            rank: Its index, where 0 is the heaviest.
+        """
 
     @_method
     def estimate(self, key: int | str) -> int:
-        """An upper bound on the weight of this key if it is listed, or else 0."""
+        """Returns an upper bound on the weight of a key if it is listed, or else 0.
+
+        Args:
+            key: An `rf.u64` or a text.
+        """
 
 
 class Map(Summary):
-    """A number for each of at most `size` keys."""
+    """A number for each of a few keys.
+
+    Args:
+        size: The most keys. Each takes 16 bytes.
+
+    Raises:
+        InvalidError: The size is 0, or exceeds a state's 4,096 bytes.
+
+    Examples:
+        >>> spent = rf.Map(2)
+        >>> spent.put(8, 90), spent.add(7, 250), spent.add(9, 50)
+        (True, True, False)
+        >>> spent.count(), spent.key(0), spent.value(0), spent.lookup(8)
+        (2, 7, 250.0, 90.0)
+        >>> spent.discard(8), spent.has(8)
+        (True, False)
+    """
 
     def __init__(self, size: int) -> None:
         super().__init__(map=size)
 
     @_method
     def put(self, key: int | str, value: float) -> bool:
-        """Sets the value of a key. Returns False, and changes nothing, if the key is new and the map is full."""
+        """Sets the value of a key.
+
+        Args:
+            key: An `rf.u64` or a text.
+            value: Its new value.
+
+        Returns:
+            False if the key is new and the map is full. Nothing has changed then.
+        """
 
     @_method
     def add(self, key: int | str, amount: float = 1.0) -> bool:
-        """Adds to the value of a key, which starts at 0. Returns False if the key is new and the map is full."""
+        """Adds to the value of a key, which starts at 0.
+
+        Args:
+            key: An `rf.u64` or a text.
+            amount: The number to add.
+
+        Returns:
+            False if the key is new and the map is full.
+        """
 
     @_method
     def lookup(self, key: int | str, absent: float = 0.0) -> float:
-        """The value of a key, or `absent`."""
+        """Returns the value of a key.
+
+        Args:
+            key: An `rf.u64` or a text.
+            absent: The result if the map lacks the key.
+        """
 
     @_method
     def has(self, key: int | str) -> bool:
-        """Whether the map has the key."""
+        """Returns whether the map has a key.
+
+        Args:
+            key: An `rf.u64` or a text.
+        """
 
     @_method
     def discard(self, key: int | str) -> bool:
-        """Removes a key. Returns whether it was there."""
+        """Removes a key.
+
+        Args:
+            key: An `rf.u64` or a text.
+
+        Returns:
+            Whether it was there.
+        """
 
     @_method
     def count(self) -> int:
-        """The number of keys in the map."""
+        """Returns the number of keys in the map."""
 
     @_method
     def key(self, at: int) -> int:
-        """The key at index `at` in ascending order, or 0 if there is none."""
+        """Returns a key, a text's hash, or 0 if there is none.
+
+        Args:
+            at: Its index, in ascending order.
+        """
 
     @_method
     def value(self, at: int) -> float:
-        """The value of the key at index `at`, or NaN if there is none."""
+        """Returns the value of a key, or NaN if there is none.
+
+        Args:
+            at: The key's index, in ascending order.
+        """
 
 
 class Alarm(Summary):
-    """A timer in event time. The handler of `rf.Watermark` asks whether it fires."""
+    """A timer in event time. The handler of [`Watermark`][ringfleet.Watermark] asks whether it fires.
+
+    Examples:
+        >>> @rf.actor("session")
+        ... class Session:
+        ...     quiet: rf.Alarm = rf.Alarm()
+        ...
+        ...     def on_pay(self, m: Pay) -> None:
+        ...         self.quiet.set_latest(m.at_ms + 60_000)
+        ...
+        ...     def on_watermark(self, m: rf.Watermark, ctx: rf.Ctx) -> None:
+        ...         if self.quiet.fires(m.time_ms):
+        ...             ctx.stop()
+        >>> runtime = rf.testing.Runtime(Session)
+        >>> runtime.tell(Session, 7, Pay(250, at_ms=1000))
+        >>> runtime.broadcast(Session, rf.Watermark(61_000))
+        >>> runtime.state(Session, 7) is None
+        True
+        >>> alarm = rf.Alarm()
+        >>> alarm.set(2000)
+        >>> alarm.set_earliest(3000)
+        >>> alarm.is_set(), alarm.time_ms()
+        (True, 2000)
+    """
 
     def __init__(self) -> None:
         super().__init__(alarm="")
 
     @_method
     def set(self, at_ms: int) -> None:
-        """Sets the alarm, and replaces any time that was set."""
+        """Sets the alarm, and replaces any time that was set.
+
+        Args:
+            at_ms: When it is to fire.
+        """
 
     @_method
     def set_earliest(self, at_ms: int) -> None:
-        """Sets the alarm, unless it is already set to an earlier time."""
+        """Sets the alarm, unless it is already set to an earlier time.
+
+        Args:
+            at_ms: When it is to fire.
+        """
 
     @_method
     def set_latest(self, at_ms: int) -> None:
-        """Sets the alarm, unless it is already set to a later time."""
+        """Sets the alarm, unless it is already set to a later time.
+
+        Args:
+            at_ms: When it is to fire.
+        """
 
     @_method
     def is_set(self) -> bool:
-        """Whether the alarm is set."""
+        """Returns whether the alarm is set."""
 
     @_method
     def time_ms(self) -> int:
-        """The time to which the alarm is set, or 0."""
+        """Returns the time to which the alarm is set, or 0."""
 
     @_method
     def fires(self, watermark_ms: int) -> bool:
-        """Whether this watermark has reached the alarm's time. If so, the alarm is cleared."""
+        """Returns whether a watermark has reached the alarm's time. If so, the alarm is cleared.
+
+        Args:
+            watermark_ms: The watermark's `time_ms`.
+        """

@@ -20,7 +20,17 @@ Activation: TypeAlias = Literal["identity", "relu", "sigmoid", "tanh", "exp", "s
 
 @dataclass(frozen=True, slots=True)
 class TableVersion:
-    """One version of a shared table. `digest` is the SHA-256 of its bytes, and `time_ms` is Unix time."""
+    """One version of a shared table.
+
+    Attributes:
+        version: Its number, from 1.
+        digest: The SHA-256 of its bytes.
+        bytes: Its size.
+        note: The text that it was put with.
+        time_ms: When it was put, in Unix time.
+
+    See the example of [`SharedTable`][ringfleet.SharedTable].
+    """
 
     version: int
     digest: str
@@ -31,7 +41,15 @@ class TableVersion:
 
 @dataclass(frozen=True, slots=True)
 class TableSwitch:
-    """A switch to another version that is in progress."""
+    """A switch to another version that is in progress.
+
+    Attributes:
+        version: The version that it leads to.
+        phase: How far it has come.
+        waiting_for: What holds it up.
+
+    See the example of [`SharedTable`][ringfleet.SharedTable].
+    """
 
     version: int
     phase: str | None
@@ -40,9 +58,21 @@ class TableSwitch:
 
 @dataclass(frozen=True, slots=True)
 class TableInfo:
-    """A shared table. `version` is 0 before the first.
+    """A shared table. `fields`, `row_bytes` and `features` are all None if no live node declares it.
 
-    Rows have `fields` and `row_bytes`, and a model has `features`. All are None if no live node declares the table.
+    Attributes:
+        name: The table's name.
+        version: The version that handlers see; 0 before the first.
+        fields: The type of each field of a row.
+        row_bytes: The size of a row.
+        features: The number of a model's features.
+        versions: The retained versions, oldest first.
+        pinned: Those of them that checkpoints need.
+        sets: The sets that read it.
+        switch: The switch in progress.
+        problems: Which nodes cannot load the current version, and why.
+
+    See the example of [`SharedTable`][ringfleet.SharedTable].
     """
 
     name: str

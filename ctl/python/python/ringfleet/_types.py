@@ -30,14 +30,31 @@ Start: TypeAlias = Literal["earliest", "latest"] | int
 
 
 class ArrowStream(Protocol):
-    """A PyArrow table or reader, a pandas or Polars DataFrame, or any other producer of Arrow batches."""
+    """The type of a PyArrow table or reader, a pandas or Polars DataFrame, or any other producer of Arrow batches.
+
+    Examples:
+        >>> def pay(rows: rf.ArrowStream) -> int:
+        ...     return cluster.tell_table(Card, Pay, rows)
+        >>> pay(payments)
+        3
+    """
 
     def __arrow_c_stream__(self) -> object: ...
 
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """An actor's reply. `reply["total"]` is short for `reply.fields["total"]`."""
+    """An actor's reply. `reply["total"]` is short for `reply.fields["total"]`.
+
+    Attributes:
+        message: The message's name.
+        fields: Its values by name. An enum is its variant's name.
+
+    Examples:
+        >>> reply = cluster.ask("card", 7, "Read")
+        >>> reply.message, reply["cents"], reply.to(Total)
+        ('Total', 0, Total(cents=0))
+    """
 
     message: str
     fields: dict[str, Any]
@@ -46,15 +63,30 @@ class Reply:
         return self.fields[field]
 
     def to(self, cls: type[_T]) -> _T:
-        """As an object of its message class."""
+        """Returns the reply as an object.
+
+        Args:
+            cls: Its message class. Fields that a later version has added are left out.
+
+        Raises:
+            InvalidError: The class has another name, or the fields do not fit.
+        """
         return as_object(cls, self.fields, self.message)
 
 
 @dataclass(frozen=True, slots=True)
 class Published:
-    """A message on a topic, from the actor `key` of `set`. `timestamp >> 16` is in milliseconds since 1970.
+    """A message on a topic. `event["cents"]` is short for `event.fields["cents"]`.
 
-    No other message has its `id`, also after a restore or in a topic that is declared again.
+    Attributes:
+        message: The message's name.
+        fields: Its values by name.
+        set: The publisher's set.
+        key: The publisher's key: an int, a str or a tuple, by the set's key type.
+        timestamp: When it was published. `timestamp >> 16` is in milliseconds since 1970.
+        id: No other message has it, also after a restore or in a topic that is declared again.
+
+    See the example of [`Subscription`][ringfleet.Subscription].
     """
 
     message: str
@@ -68,23 +100,37 @@ class Published:
         return self.fields[field]
 
     def to(self, cls: type[_T]) -> _T:
-        """As an object of its message class."""
+        """Returns the message as an object.
+
+        Args:
+            cls: Its class. Fields that a later version has added are left out.
+
+        Raises:
+            InvalidError: The class has another name, or the fields do not fit.
+        """
         return as_object(cls, self.fields, self.message)
 
 
 @dataclass(frozen=True, slots=True)
 class Record(Published):
-    """A message of a durable topic. Its `offset` never changes."""
+    """A message of a durable topic.
+
+    Attributes:
+        offset: Its place in the topic, which never changes.
+
+    See the example of [`TopicReader`][ringfleet.TopicReader].
+    """
 
     offset: int
 
 
 class Position:
-    """Where a reader of a durable topic is. `offset` is that of the next message that it returns."""
+    """Where a reader of a durable topic is."""
 
     def __init__(self, native: _native.TopicReader, offset: int) -> None:
         self._native = native
         self.offset = offset
+        """The offset of the next message that the reader returns."""
 
     @property
     def id(self) -> int:
@@ -107,13 +153,23 @@ class Position:
         return self._native.bounds()[2]
 
     def seek(self, offset: int) -> None:
-        """Goes on at another offset, such as one that was stored with the reader's output."""
+        """Goes on at another offset.
+
+        Args:
+            offset: That of the next message to read, such as one that was stored with the reader's output.
+        """
         self.offset = offset
 
     def resume_at(self, id: int, timeline: int, offset: int) -> int | None:
-        """Where to go on from an offset that was stored with this `id` and `timeline`.
+        """Finds where to go on from a stored offset.
 
-        It is lower if a restore has taken messages back, and None if the offset is of another topic.
+        Args:
+            id: The reader's `id` when it was stored.
+            timeline: Its `timeline` then.
+            offset: The stored offset.
+
+        Returns:
+            That offset, a lower one if a restore has taken messages back, or None if it is of another topic.
         """
         return self._native.resume_at(timeline, offset) if id == self.id else None
 
@@ -130,7 +186,19 @@ class Position:
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Messages of a topic were missed here. `missed` is None if their number is unknown."""
+    """Messages of a topic were missed here.
+
+    Attributes:
+        reason: "lagged", "disconnected", "dropped", "node_lost" or "recovered".
+        missed: Their number, or None if it is unknown.
+
+    Examples:
+        >>> with cluster.subscribe(LARGE, when_slow="skip") as events:
+        ...     cluster.tell(Card, 7, Pay(5000))
+        ...     event = events.get()
+        ...     print(f"missed {event.missed}" if isinstance(event, rf.Gap) else event["cents"])
+        5000
+    """
 
     reason: str
     missed: int | None
@@ -138,7 +206,22 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """An active actor. `failure` says why it failed, if it has."""
+    """An active actor. `state["cents"]` is short for `state.fields["cents"]`.
+
+    Attributes:
+        key: An int, a str or a tuple, by the set's key type.
+        timestamp: That of its last invocation. `timestamp >> 16` is in milliseconds since 1970.
+        fields: The state's values by name.
+        failure: Why it has failed, if it has.
+
+    Examples:
+        >>> cluster.state(Card, 7) is None
+        True
+        >>> cluster.tell(Card, 7, Pay(250))
+        >>> state = cluster.state(Card, 7)
+        >>> state["cents"], state.to(Card)
+        (250, Card(cents=250))
+    """
 
     key: ActorKey
     timestamp: int
@@ -149,7 +232,14 @@ class State:
         return self.fields[field]
 
     def to(self, cls: type[_T]) -> _T:
-        """As an object of its actor class."""
+        """Returns the state as an object.
+
+        Args:
+            cls: Its actor class.
+
+        Raises:
+            InvalidError: The fields do not fit.
+        """
         return as_object(cls, self.fields)
 
 
@@ -160,7 +250,17 @@ class _Batches(Protocol):
 
 
 class Table:
-    """Rows in Arrow format. Exported state has the column `key` or the set's key columns, then one column per field."""
+    """Rows in Arrow format, as calls return them. It has a `len`, and is an [`ArrowStream`][ringfleet.ArrowStream].
+
+    Examples:
+        >>> cluster.tell(Card, 7, Pay(250))
+        >>> table = cluster.export(Card)
+        >>> table.to_pandas()
+           key  cents
+        0    7    250
+        >>> table.to_arrow().column_names, table.to_polars().rows()
+        (['key', 'cents'], [(7, 250)])
+    """
 
     def __init__(self, batches: _Batches, index: Any = None) -> None:
         self._batches, self._index = batches, index
@@ -175,16 +275,16 @@ class Table:
         return self._batches.stream()
 
     def to_arrow(self) -> pyarrow.Table:
-        """Needs PyArrow."""
+        """Returns a PyArrow table. It needs PyArrow."""
         import pyarrow
 
         return pyarrow.table(self)
 
     def to_pandas(self) -> pandas.DataFrame:
-        """Needs pandas and PyArrow. The result of a backfill or of `ask_table` has the index of its input.
+        """Returns a DataFrame, with the input's index for a backfill or `ask_table`. It needs pandas and PyArrow.
 
-        Integers and booleans that are optional or have nulls get pandas' nullable types, which keep every digit.
-        An optional float that holds a NaN gets an Arrow type, and a list of floats with a None is a Python list.
+        Integers and booleans that are optional or have nulls get pandas' nullable types, which keep every digit. An
+        optional float that holds a NaN gets an Arrow type, and a list of floats with a None is a Python list.
         """
         frame: pandas.DataFrame = exact_frame(self.to_arrow())
         if self._index is not None:
@@ -192,17 +292,22 @@ class Table:
         return frame
 
     def to_polars(self) -> polars.DataFrame:
-        """Needs Polars."""
+        """Returns a Polars DataFrame. It needs Polars."""
         import polars
 
         return polars.DataFrame(self)
 
 
 class Batch(Table):
-    """Messages of a durable topic that are all a `message`, in the order of their offsets.
+    """Messages of a durable topic that are all of one kind, in the order of their offsets.
 
-    The columns are `offset`, `timestamp`, `set` and `key`, and then the fields. Where a field has one of those names, the
-    other column has `_` in front.
+    The columns are `offset`, `timestamp`, `set` and `key`, and then the fields. Where a field has one of those names,
+    the other column has `_` in front.
+
+    Attributes:
+        message: The messages' name.
+
+    See the example of [`TopicReader`][ringfleet.TopicReader].
     """
 
     def __init__(self, message: str, batches: _Batches) -> None:

@@ -1,7 +1,16 @@
-"""The asyncio client. It has the calls of the blocking one, as coroutines.
+"""The asyncio client. It has the calls of the blocking one, as coroutines, with the same parameters and errors.
 
-async with await ringfleet.aio.connect() as cluster:
-    reply = await cluster.ask("counter", 7, "Read")
+Use `async with` and `async for` in place of `with` and `for`. At exit, a generator whose batches are still being read
+gets `SystemExit`, and 2 s to end.
+
+Examples:
+    >>> import asyncio
+    >>> async def main():
+    ...     async with await rf.aio.connect("dev", config=local.config) as cluster:
+    ...         await cluster.tell(Card, 7, Pay(250))
+    ...         return await asyncio.gather(*(cluster.ask(Card, key, Read()) for key in (7, 8)))
+    >>> asyncio.run(main())
+    [Total(cents=250), Total(cents=0)]
 """
 
 from __future__ import annotations
@@ -62,16 +71,13 @@ _T = TypeVar("_T")
 async def connect(
     context: str | None = None, *, config: str | PathLike[str] | None = None, timeout: float = 10.0
 ) -> Connection:
-    """Connects to the cluster of a context; by default the one that the command line uses.
-
-    `timeout` is in seconds. It applies to connecting and to each later wait for the cluster.
-    """
+    """[`connect`][ringfleet.connect] for asyncio."""
     return Connection(await _run(_native.connect(context, config, timeout)))
 
 
 @final
 class Connection:
-    """One session: its messages to an actor are handled in the order sent. A cancelled call may still be executed."""
+    """[`Connection`][ringfleet.Connection] for asyncio. A cancelled call may still be executed."""
 
     def __init__(self, native: _native.Connection) -> None:
         self._native = native
@@ -94,17 +100,7 @@ class Connection:
         note: str = "",
         **settings: Unpack[SetSettings],
     ) -> int:
-        """Compiles and uploads an actor class, creates its set if there is none, and returns the type's version.
-
-        Running actors keep their state. `rename` carries fields over from old names to new ones, and `allow_drop` accepts
-        the loss of others. `reset` starts the set anew instead, after any edit. `settings` are fields of a manifest's `spec`.
-        `upgrade` says whether a changed `Upgrade` is a "new" one or the "same" as an applied one, and `cross_upgrade` lets code
-        from before an `Upgrade` run on the converted values. `drop_messages` accepts the loss of timers and messages that
-        the new code does not read, and `allow_misread` that a Rust program could still use a message's old fields.
-
-        It happens whole or not at all. The type's other sets get the new code too: it warns of them, and refuses
-        those of other tenants unless `allow_tenants` names these.
-        """
+        """See [`Connection.deploy`][ringfleet.Connection.deploy]."""
         package = await asyncio.to_thread(build, actor)
         options = change_options(rename, allow_drop, exact) | upgrade_options(upgrade, cross_upgrade)
         options |= {"drop_messages": drop_messages, "allow_misread": allow_misread}
@@ -118,11 +114,11 @@ class Connection:
     async def tell(
         self, set: str | type, key: Key, message: object, fields: Fields | None = None, *, key_form: KeyForm = "auto"
     ) -> None:
-        """Queues a message: an object, or a name with fields. It waits only under backpressure; see `flush`."""
+        """See [`Connection.tell`][ringfleet.Connection.tell]."""
         await _run(self._native.tell(set_name(set), key, key_form, *named(message, fields)))
 
     async def broadcast(self, set: str | type, message: object, fields: Fields | None = None) -> None:
-        """Queues a message for every active actor of the set, behind this connection's earlier messages."""
+        """See [`Connection.broadcast`][ringfleet.Connection.broadcast]."""
         await _run(self._native.broadcast(set_name(set), *named(message, fields)))
 
     @overload
@@ -163,32 +159,29 @@ class Connection:
         key_form: KeyForm = "auto",
         timeout: float | None = None,
     ) -> Any:
-        """Sends a message and returns the actor's reply.
-
-        The reply to a message object is an object too: of the class `reply`, or else of the class with its name.
-        """
+        """See [`Connection.ask`][ringfleet.Connection.ask]."""
         asking = self._native.ask(set_name(set), key, key_form, *named(message, fields), timeout)
         answer = Reply(*await _run(asking))
         cls = reply or (None if isinstance(message, str) else reply_class(message, answer.message, answer.fields))
         return answer.to(cls) if cls else answer
 
     async def state(self, set: str | type, key: Key, *, key_form: KeyForm = "auto") -> State | None:
-        """Reads an actor's state without activating it. Returns None if it is not active."""
+        """See [`Connection.state`][ringfleet.Connection.state]."""
         state = await _run(self._native.state(set_name(set), key, key_form))
         return None if state is None else State(*state)
 
     async def flush(self) -> None:
-        """Waits until every queued message is handled. Raises if any failed or was lost since the last flush."""
+        """See [`Connection.flush`][ringfleet.Connection.flush]."""
         await _run(self._native.flush())
 
     async def subscribe(self, topic: str | Topic[Any], *, when_slow: WhenSlow = "backpressure") -> Subscription:
-        """Subscribes to what is published from now on. A slow reader causes backpressure, or with "skip" a Gap."""
+        """See [`Connection.subscribe`][ringfleet.Connection.subscribe]."""
         return Subscription(await _run(self._native.subscribe(topic_name(topic), when_slow)))
 
     async def read_topic(
         self, topic: str | Topic[Any], *, name: str | None = None, start: Start = "earliest"
     ) -> TopicReader:
-        """Reads a durable topic from `start`, or from the last commit of `name`, whose last holder is fenced."""
+        """See [`Connection.read_topic`][ringfleet.Connection.read_topic]."""
         return TopicReader(*await _run(self._native.read_topic(topic_name(topic), name, str(start))))
 
     async def tell_table(
@@ -202,11 +195,7 @@ class Connection:
         time: str | EventTime | None = None,
         **options: Unpack[ReadOptions],
     ) -> RowCounts:
-        """Sends one message per row to the actor in the column or columns `key`, flushes, and returns the number of rows sent.
-
-        With a `time`, actors get watermarks, and late rows are not sent. The result, and an error's `rows`, also says
-        what has become of each row.
-        """
+        """See [`Connection.tell_table`][ringfleet.Connection.tell_table]."""
         set, reading = set_name(set), Reading(message, table, key, options)
         used = None if reading.names is None else await _run(self._native.used_columns(set, reading, reading.names))
         time = reading.time if time is None else time
@@ -226,22 +215,14 @@ class Connection:
         timeout: float | None = None,
         **options: Unpack[ReadOptions],
     ) -> _asks.Replies:
-        """Asks the actor in column `key` with each row, and returns a row of reply for each. One key's rows take effect in order.
-
-        Nothing is sent unless every row is valid. A row without a reply has nulls, and its error is in `failures`.
-        `reply` names the messages whose columns the result has even if no row gets one. `timeout` applies to each part of
-        the table, and the rows after a part that times out are not sent.
-        """
+        """See [`Connection.ask_table`][ringfleet.Connection.ask_table]."""
         set, reading = set_name(set), Reading(message, table, key, options)
         used = None if reading.names is None else await _run(self._native.used_columns(set, reading, reading.names))
         asking = self._native.ask_table(set, (reading, reading.source(used)), key_form, _asks.expected(reply), timeout)
         return _asks.replies(await _run(asking), table)
 
     async def producer(self, set: str | type, name: str, *, time: str | EventTime | None = None) -> Producer:
-        """Opens the producer of this name on a durable set, for exactly-once input, and fences the name's previous holder.
-
-        With a `time` it owns the set's watermark, and has only the partition 0.
-        """
+        """See [`Connection.producer`][ringfleet.Connection.producer]."""
         set, timing = set_name(set), None if time is None else Timing(time)
         return Producer(self._native, set, timing, await _run(self._native.producer(set, name, timing)))
 
@@ -258,10 +239,7 @@ class Connection:
         progress: bool | None = None,
         **options: Unpack[ReadOptions],
     ) -> RowCounts:
-        """Gives a durable set the history of a backfill, in the order of its times and exactly once. Returns the events.
-
-        It leaves out those from `until` on, which is where a source with event time takes over.
-        """
+        """See [`Connection.warm`][ringfleet.Connection.warm]."""
         set, settings, inputs = set_name(set), _history.settings(key_form, time, until, memory_mib), []
         for reading in _history.readings(history, key, options):
             used = None if reading.names is None else await _run(self._native.used_columns(set, reading, reading.names))
@@ -272,25 +250,19 @@ class Connection:
     async def sql(
         self, select: str, parameters: Parameters = None, *, tables: Mapping[str, object] | None = None
     ) -> Table:
-        """Runs a SELECT of DuckDB, in which each set is a table of its exported state. `tables` are your own, to join.
-
-        Each shard is read at one moment, and different shards at different ones. It needs the extra `ringfleet[sql]`.
-        """
+        """See [`Connection.sql`][ringfleet.Connection.sql]."""
         query = Query(select, tables)
         exports = {name: await self.export(name) for name in query.sets}
         return await asyncio.to_thread(query.run, exports, parameters)
 
     async def export(self, set: str | type, *, whole: bool = False) -> Table:
-        """Flushes, then returns the state of every active actor.
-
-        A `whole` export is for `import_states`, and not for reading: it has every bit, also of windows and sketches.
-        """
+        """See [`Connection.export`][ringfleet.Connection.export]."""
         await self.flush()
         exporter = warned(await _run(self._native.export(set_name(set), whole)))
         return Table(await _run(exporter.read(True)))
 
     async def export_batches(self, set: str | type, *, whole: bool = False) -> AsyncIterator[Table]:
-        """Like `export`, a few MiB at a time."""
+        """See [`Connection.export_batches`][ringfleet.Connection.export_batches]."""
         await self.flush()
         exporter = warned(await _run(self._native.export(set_name(set), whole)))
         while batch := await _run(exporter.read(False)):
@@ -307,11 +279,7 @@ class Connection:
         dry_run: bool = False,
         key_form: KeyForm = "auto",
     ) -> int:
-        """Gives a set the actors of an export, a table or files, and returns their number once they are as durable as the set.
-
-        The fields, windows and sketches in `without` start empty or at zero. `cross_upgrade` accepts states that have been
-        through other `Upgrade` handlers than the set, and `replace` a set that has actors. `dry_run` only checks the rows.
-        """
+        """See [`Connection.import_states`][ringfleet.Connection.import_states]."""
         await self.flush()
         reading, names = (
             Reading("the export", export, "key", {}),
@@ -331,12 +299,7 @@ class Connection:
         output_activation: Activation | None = None,
         **model: Unpack[ModelOptions],
     ) -> TableVersion:
-        """Uploads a new version of a shared table or model, and waits until handlers see it.
-
-        `data` is a path, a file's bytes, an array, a dict of arrays, a DataFrame or Arrow table, or a model of XGBoost,
-        LightGBM, scikit-learn or ONNX. The activations are those of a dense network. With a `sample` of rows, a model
-        that does not score them as its library does is refused.
-        """
+        """See [`Connection.put_table`][ringfleet.Connection.put_table]."""
         file = await asyncio.to_thread(as_file, data)
         options = await asyncio.to_thread(import_options, data, file, model)
         source: object = file
@@ -349,23 +312,23 @@ class Connection:
         )
 
     async def tables(self) -> list[TableInfo]:
-        """Returns the shared tables that exist or that actor types declare."""
+        """See [`Connection.tables`][ringfleet.Connection.tables]."""
         return [table_info(table) for table in await _run(self._native.tables())]
 
     async def table(self, name: str) -> TableInfo:
-        """Returns one shared table."""
+        """See [`Connection.table`][ringfleet.Connection.table]."""
         return table_info(await _run(self._native.table(name)))
 
     async def rollback_table(self, name: str, version: int | None = None) -> TableVersion:
-        """Switches to a retained version, by default the one before the current, and waits until handlers see it."""
+        """See [`Connection.rollback_table`][ringfleet.Connection.rollback_table]."""
         return table_version(await _run(self._native.rollback_table(name, version)))
 
     async def delete_table(self, name: str) -> None:
-        """Deletes a shared table that no set reads, with all its versions."""
+        """See [`Connection.delete_table`][ringfleet.Connection.delete_table]."""
         await _run(self._native.delete_table(name))
 
     async def close(self) -> None:
-        """Flushes and disconnects."""
+        """See [`Connection.close`][ringfleet.Connection.close]."""
         self._mark_closed()
         await _run(self._native.close(True))
 
@@ -380,20 +343,20 @@ class Connection:
 
 @final
 class Subscription:
-    """The events of a topic, in each publisher's order. Iteration ends when it is closed."""
+    """[`Subscription`][ringfleet.Subscription] for asyncio. Cancelling a wait loses no event."""
 
     def __init__(self, native: _native.Subscription) -> None:
         self._native = native
 
     async def get(self, timeout: float | None = None) -> Published | Gap | None:
-        """Returns the next event, or None after `timeout` seconds or once closed. Cancelling it loses no event."""
+        """See [`Subscription.get`][ringfleet.Subscription.get]."""
         while (event := take_event(self._native)) is None:
             if not await _run(self._native.ready(timeout)):
                 break
         return event
 
     async def close(self) -> None:
-        """Unsubscribes."""
+        """See [`Subscription.close`][ringfleet.Subscription.close]."""
         await _run(self._native.close())
 
     def __aiter__(self) -> Subscription:
@@ -413,16 +376,16 @@ class Subscription:
 
 @final
 class TopicReader(Position):
-    """The messages of a durable topic, in the order of their offsets."""
+    """[`TopicReader`][ringfleet.TopicReader] for asyncio. Cancelling a read loses no message."""
 
     async def read(self, timeout: float = 1.0) -> list[Record]:
-        """Returns the next messages, or none after `timeout` seconds. An interrupted read loses nothing."""
+        """See [`TopicReader.read`][ringfleet.TopicReader.read]."""
         return self._advance(await _run(self._native.read(self.offset, timeout)))
 
     async def read_batches(self, timeout: float = 1.0) -> list[Batch]:
-        """Like `read`, as Arrow batches: one for each message and layout among those read. `offset` is then after them all."""
+        """See [`TopicReader.read_batches`][ringfleet.TopicReader.read_batches]."""
         return self._pass(await _run(self._native.read_batches(self.offset, timeout)))
 
     async def commit(self, offset: int | None = None) -> None:
-        """Stores the offset at which this named reader resumes; by default that of its next message."""
+        """See [`TopicReader.commit`][ringfleet.TopicReader.commit]."""
         await _run(self._native.commit(self.offset if offset is None else offset))

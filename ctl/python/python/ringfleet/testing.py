@@ -1,7 +1,11 @@
-"""Runs actor classes in CPython, in one thread and in virtual time, for unit tests and debuggers.
+"""Runs actor classes in CPython, in one thread and in virtual time, so that `print` and `breakpoint` work.
 
-runtime = rf.testing.Runtime(Card)
-assert runtime.ask(Card, 7, Pay(cents=250)) == Total(cents=250)
+The runtime does not check the subset, fuel, text methods' ASCII limit, or integers between two stores, and its `try`
+also catches a field's overflow. So call [`build`][ringfleet.build] in one test.
+
+Examples:
+    >>> rf.testing.Runtime(Card).ask(Card, 7, Read())
+    Total(cents=0)
 """
 
 from __future__ import annotations
@@ -37,7 +41,24 @@ _WORD = 0xFFFF_FFFF
 
 @dataclass(frozen=True)
 class DeadLetter:
-    """A message that no handler took."""
+    """A message that no handler took.
+
+    Attributes:
+        set: The set that it was sent to.
+        key: The hash of the receiver's key.
+        message: The message object.
+        reason: "no_such_set", "bad_message", or "actor_gone" for a timer.
+
+    Examples:
+        >>> @rf.actor("relay")
+        ... class Relay:
+        ...     def on_pay(self, m: Pay, ctx: rf.Ctx) -> None:
+        ...         ctx.tell("card", 7, m)
+        >>> runtime = rf.testing.Runtime(Relay)
+        >>> runtime.tell(Relay, 1, Pay(250))
+        >>> runtime.dead_letters
+        [DeadLetter(set='card', key=7, message=Pay(cents=250, at_ms=0), reason='no_such_set')]
+    """
 
     set: str
     key: int
@@ -47,9 +68,21 @@ class DeadLetter:
 
 @dataclass(frozen=True)
 class Skipped:
-    """A message whose handler raised `error` at `line`, such as `cards.py:23`, in a set that skips.
+    """A message whose handler raised, in a set that skips.
 
-    `key` is in its own form, as on the set's topic, or the hash if no sender has given more.
+    Attributes:
+        set: The set's name.
+        key: The key in its own form, as on the set's topic, or the hash if no sender has given more.
+        message: The message object.
+        error: What the handler raised.
+        line: Where, such as `cards.py:23`.
+
+    Examples:
+        >>> runtime = rf.testing.Runtime(Card, on_failure="skip")
+        >>> runtime.tell(Card, 7, Pay(2**63 - 1))
+        >>> runtime.tell(Card, 7, Pay(1))
+        >>> [(it.key, it.message.cents, type(it.error)) for it in runtime.skipped]
+        [(7, 1, <class 'OverflowError'>)]
     """
 
     set: str
@@ -101,11 +134,31 @@ class _Envelope:
 
 @final
 class Runtime:
-    """Each class gets a set of its type's name. Messages are handled in the order sent, until none is left.
+    """Sets of actors, whose messages are handled in the order sent, until none is left.
 
-    What a handler raises comes out of the call, with its traceback. That invocation sends nothing, and its actor starts anew.
-    Other messages wait for the next call. With `on_failure="skip"` the actor stays as it was, the message is added to
-    `skipped`, and only an ask raises.
+    What a handler raises comes out of the call, with its traceback. That invocation sends nothing, and its actor starts
+    anew. Other messages wait for the next call.
+
+    Args:
+        *actors: Actor classes. Each gets a set of its type's name.
+        now_ms: The time at the start.
+        deliveries_max: A call raises `Error` if the actors have not come to rest after so many messages.
+        on_failure: With "skip", an actor whose handler raises stays as it was, and only an ask raises.
+
+    Attributes:
+        dead_letters: The messages that no handler took.
+        skipped: Those whose handlers raised, with "skip".
+
+    Examples:
+        >>> runtime = rf.testing.Runtime(Card)
+        >>> runtime.add(Card, set="savings")
+        >>> runtime.tell("savings", 7, Pay(5000))
+        >>> runtime.broadcast("savings", Pay(5))
+        >>> runtime.advance(1000)
+        >>> runtime.ask("savings", 7, Read()), runtime.state(Card, 7), runtime.published(LARGE)
+        (Total(cents=5005), None, [Pay(cents=5000, at_ms=0)])
+        >>> runtime.put_table(rf.SharedTable("fees", int), [10, 20])
+        >>> runtime.put_model(rf.Model("risk", ["cents"]), lambda features: features[0] / 1000)
     """
 
     def __init__(
@@ -135,7 +188,17 @@ class Runtime:
         key_type: _keys.GivenKeyType | None = None,
         on_failure: _Policy | None = None,
     ) -> None:
-        """Adds a set, by default of the type's name and key type, and with the runtime's policy."""
+        """Adds a set.
+
+        Args:
+            cls: An actor class.
+            set: The set's name; by default that of the type.
+            key_type: As for [`actor`][ringfleet.actor], if the class declares none.
+            on_failure: "stop" or "skip"; by default as for the runtime.
+
+        Raises:
+            InvalidError: The policy is unknown, or the class declares another key type.
+        """
         if (policy := on_failure or self._on_failure) not in ("stop", "skip"):
             raise InvalidError(f'`on_failure` of a test is "stop" or "skip", and not {policy!r}')
         keys = _keys.chosen(declared_key_type(cls), key_type) or _keys.NUMBERS
@@ -157,7 +220,16 @@ class Runtime:
         return serial
 
     def tell(self, set: str | type, key: Key, message: object) -> None:
-        """Handles the message, and all that it causes at this time."""
+        """Handles a message, and all that it causes at this time.
+
+        Args:
+            set: A set's name, or an actor class for the set of its name.
+            key: An int, a str, a `UUID`, or a tuple or dict of the key's columns.
+            message: An object of a message class.
+
+        Raises:
+            InvalidError: There is no such set, or it does not take the key or the message.
+        """
         self._from_client(set, key, message)
         self._run()
 
@@ -168,7 +240,22 @@ class Runtime:
     def ask(
         self, set: str | type, key: Key, message: object, *, reply: type | None = None, timeout_ms: int = 10_000
     ) -> Any:
-        """Returns the reply. Time advances to the timers that a deferred one waits for."""
+        """Like `tell`, but returns the actor's reply.
+
+        Args:
+            set: A set's name, or an actor class for the set of its name.
+            key: An int, a str, a `UUID`, or a tuple or dict of the key's columns.
+            message: An object of a message class.
+            reply: The class that the reply must have.
+            timeout_ms: How far time may advance, to the timers that a deferred reply waits for.
+
+        Returns:
+            The reply object.
+
+        Raises:
+            ActorError: The actor has not replied, or the message was skipped.
+            InvalidError: The reply has another class.
+        """
         serial, deadline = self._from_client(set, key, message), self.now_ms + timeout_ms
         self._asked = serial
         self._run()
@@ -184,13 +271,25 @@ class Runtime:
         return answer
 
     def broadcast(self, set: str | type, message: object) -> None:
-        """Tells every active actor of a set."""
+        """Tells every active actor of a set.
+
+        Args:
+            set: A set's name, or an actor class for the set of its name.
+            message: An object of a message class.
+        """
         self._set(set)
         self._spread(set_name(set), unshared(message), (_CLIENT, 0))
         self._run()
 
     def advance(self, ms: int) -> None:
-        """Moves time on, and fires the timers that are due, each at its time."""
+        """Moves time on, and fires the timers that are due, each at its time.
+
+        Args:
+            ms: By how many milliseconds.
+
+        Raises:
+            Error: Timers without a delay keep time from moving.
+        """
         end, fired = self.now_ms + checked(U64, ms, "ms"), 0
         while self._timers and self._timers[0][0] <= end:
             fired = fired + 1 if self._timers[0][0] == self.now_ms else 1
@@ -206,20 +305,39 @@ class Runtime:
     @overload
     def state(self, set: str, key: Key) -> Any: ...
     def state(self, set: str | type, key: Key) -> Any:
-        """The actor itself, or None if it is not active."""
+        """Returns the actor itself, or None if it is not active.
+
+        Args:
+            set: A set's name, or an actor class for the set of its name.
+            key: An int, a str, a `UUID`, or a tuple or dict of the key's columns.
+        """
         return self._set(set).actors.get(self._set(set).hash_of(key))
 
     def published(self, topic: Topic[_T]) -> list[_T]:
-        """All messages of a topic so far."""
+        """Returns all messages of a topic so far.
+
+        Args:
+            topic: The constant that handlers publish to.
+        """
         return list(self._topics.get(topic.name, []))
 
     def put_table(self, table: SharedTable[_T], rows: Iterable[_T]) -> None:
-        """Makes these rows the table's next version."""
+        """Gives a shared table its next version.
+
+        Args:
+            table: The constant that handlers read.
+            rows: Its new rows.
+        """
         row = layout_of(table.row, {}, {})
         self._put(table.name, tuple(checked(row, unshared(it), table.name) for it in rows))
 
     def put_model(self, model: Model, score: Callable[[list[float]], float | Sequence[float]]) -> None:
-        """Makes a function the model's next version. It takes the features, and returns the score or all outputs."""
+        """Gives a model its next version.
+
+        Args:
+            model: The constant that handlers score.
+            score: A function that takes the features, and returns the score or all outputs.
+        """
         self._put(model.name, score)
 
     def _put(self, name: str, content: object) -> None:
