@@ -37,15 +37,19 @@ impl JsonEncoder {
 
     /// Decides what the scanner does not, and explains errors.
     fn encode_tree(&self, text: &str, rows: &mut Rows) -> Result<(), Error> {
-        let object: Map<String, Value> = match json::parse_values(text) {
-            Ok(Value::Object(object)) => object,
-            Ok(_) => return Err(Error::new(ErrorKind::Row, "not a JSON object")),
-            Err(error) => return Err(Error::new(ErrorKind::Row, format_args!("not JSON: {error}"))),
-        };
+        let object = parse_object(text)?;
         let columns = self.encoder.columns();
         let row = Converted(&self.embedded, JsonObject { object: &object, text: text.as_bytes(), columns });
         let encoded = self.encoder.encode_row(&row, rows);
         encoded.map_err(|(column, error)| error.at(format_args!("member `{}`", columns[column].name)))
+    }
+}
+
+pub(crate) fn parse_object(text: &str) -> Result<Map<String, Value>, Error> {
+    match json::parse_values(text) {
+        Ok(Value::Object(object)) => Ok(object),
+        Ok(_) => Err(Error::new(ErrorKind::Row, "not a JSON object")),
+        Err(error) => Err(Error::new(ErrorKind::Row, format_args!("not JSON: {error}"))),
     }
 }
 

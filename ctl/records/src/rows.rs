@@ -223,6 +223,43 @@ impl Encoder {
         Ok(())
     }
 
+    /// Takes the fields whose columns are not renamed from the nested record `outer`. Call it before [`Encoder::set_units`].
+    pub fn nest(&mut self, outer: &str) {
+        for (column, _) in self.columns[1..].iter_mut().zip(&self.renamed).filter(|(_, is_renamed)| !**is_renamed) {
+            column.name = format!("{outer}.{}", column.name);
+        }
+    }
+
+    /// The columns without which a row is refused.
+    pub fn required(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().filter(|column| column.need == Need::Required).map(Column::name)
+    }
+
+    /// Has a field of time read no column, so that [`Encoder::set_times`] can fill it.
+    pub fn reserve_time(&mut self, field: &str) -> Result<(), Error> {
+        let at = self.position(field)?;
+        self.time_field(field).map_err(|cause| Error::new(ErrorKind::Value, cause))?;
+        self.defaults[at] = Some(vec![0; self.layout.fields[at].kind.bytes()]);
+        self.rename(field, "")
+    }
+
+    /// Gives a reserved field this Unix time in the rows from `first` on. Without a unit, it holds milliseconds.
+    pub fn set_times(&self, field: &str, time_ms: i64, rows: &mut Rows, first: usize) -> Result<(), Error> {
+        let (at, time_ms) = (self.position(field)?, i128::from(time_ms));
+        let field = &self.layout.fields[at];
+        let cell = if self.columns[at + 1].is_time { Cell::Nanos(time_ms * 1_000_000) } else { Cell::Int(time_ms) };
+        for end in &rows.ends[first..] {
+            let payload = &mut rows.payloads[end - self.layout.bytes()..];
+            field.put(&cell, Punctuation::Plain, &mut payload[field.range()])?;
+        }
+        Ok(())
+    }
+
+    /// Appends a row that has no column, so each field has its default.
+    pub fn encode_defaults(&self, rows: &mut Rows) -> Result<(), Error> {
+        self.encode_row(&vec![Cell::Absent; self.columns.len()][..], rows).map_err(|(_, error)| error)
+    }
+
     fn update_need(&mut self, field: usize) {
         let column = &mut self.columns[field + 1];
         column.need = match (self.defaults[field].is_some() || column.takes_null, self.renamed[field]) {

@@ -206,7 +206,7 @@ pub(crate) struct Scanned<'a> {
 
 impl<'a> Scanned<'a> {
     #[inline]
-    fn token(self, column: usize) -> &'a str {
+    pub fn token(self, column: usize) -> &'a str {
         self.spans[column].clone().map_or("null", |span| &self.text[span])
     }
 

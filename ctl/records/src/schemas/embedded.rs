@@ -20,6 +20,8 @@ use crate::{Key, Keys, json, names, time};
 pub(crate) struct Embedded {
     /// The text of the last schema, which is usually that of the next record too.
     schema: String,
+    /// The name in that schema.
+    name: Option<String>,
     /// For each column, its part of that schema and whether its field has a unit of time.
     types: Vec<(Value, bool)>,
     /// Whether the columns are named from the top, as in `payload.after.id`.
@@ -63,8 +65,14 @@ impl Embedded {
         if self.is_whole { text } else { payload }
     }
 
+    /// The name of the current record's schema.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.name.as_deref().filter(|_| self.is_open)
+    }
+
     fn learn(&mut self, text: &str, columns: &[Column]) {
         let schema: Value = serde_json::from_str(text).unwrap_or_default();
+        self.name = schema["name"].as_str().map(str::to_owned);
         let is_outer = |column: &Column| {
             let first = column.name.split('.').next().unwrap_or_default();
             ["payload", "schema"].iter().any(|it| names::alike(it, first)) && find(&schema, &column.name).is_none()

@@ -19,6 +19,7 @@ mod connect;
 mod embedded;
 mod outline;
 mod output;
+mod probe;
 #[cfg(feature = "protobuf")]
 mod protobuf;
 #[cfg(test)]
@@ -33,6 +34,7 @@ pub use self::embedded::json_key;
 pub(crate) use self::embedded::{Converted, Embedded};
 pub use self::outline::Outline;
 pub use self::output::Output;
+pub use self::probe::{Found, JsonProbe, Sought};
 pub(crate) use self::wanted::Wanted;
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
@@ -93,6 +95,9 @@ pub(crate) trait Codec: Send + Sync {
 
     fn project(&self, path: &[usize], wanted: &Wanted<'_>) -> Result<Box<dyn Projection>, Error>;
 
+    /// Gives the name of a record's type as the only column.
+    fn naming(&self, path: &[usize]) -> Result<Box<dyn Projection>, Error>;
+
     fn writer(&self, path: &[usize]) -> Result<Box<dyn WriteRecord>, Error>;
 }
 
@@ -103,6 +108,14 @@ pub(crate) trait WriteRecord: Send + Sync {
 pub(crate) trait Projection: Send + Sync {
     /// Takes one record from the front of `bytes`. The cells of columns that it lacks stay as they are.
     fn read<'a>(&'a self, bytes: &mut &'a [u8], cells: &mut [Cell<'a>]) -> Result<(), Error>;
+}
+
+/// The name that all records of a schema have, if any. It passes over the record.
+impl Projection for Option<String> {
+    fn read<'a>(&'a self, bytes: &mut &'a [u8], cells: &mut [Cell<'a>]) -> Result<(), Error> {
+        (*bytes, cells[0]) = (&[], self.as_deref().map_or(Cell::Null, |name| Cell::Text(name.into())));
+        Ok(())
+    }
 }
 
 /// A parsed schema.
@@ -137,6 +150,14 @@ impl Schema {
         let columns = keys.wanted();
         let wanted = if columns.is_empty() { Wanted::key() } else { Wanted::columns(&columns) };
         self.0.project(path, &wanted).map(Decoder)
+    }
+
+    /// For [`Decoder::find`]. The schema need not have the column.
+    pub fn probe(&self, path: &[usize], sought: &Sought) -> Result<Decoder, Error> {
+        match sought {
+            Sought::Column(_) => self.0.project(path, &Wanted::columns(&sought.columns())).map(Decoder),
+            Sought::SchemaName => self.0.naming(path).map(Decoder),
+        }
     }
 
     /// Make it once for all messages of a layout.
@@ -184,6 +205,12 @@ impl Decoder {
         let mut cells = vec![Cell::Null; keys.several_columns().len().max(1)];
         self.read(record, &mut cells)?;
         if let [only] = &cells[..] { keys.read_cell(only) } else { keys.read_parts(cells) }
+    }
+
+    /// What a [`Schema::probe`] seeks in a record.
+    pub fn find(&self, record: &[u8]) -> Result<Found, Error> {
+        let mut cells = [Cell::Absent];
+        self.read(record, &mut cells).map(|()| Found::of(&cells[0]))
     }
 
     fn read<'a>(&'a self, mut record: &'a [u8], cells: &mut [Cell<'a>]) -> Result<(), Error> {

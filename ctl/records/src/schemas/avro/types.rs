@@ -83,13 +83,16 @@ impl Type {
 #[derive(Default)]
 struct Parser {
     table: Vec<Type>,
-    named: HashMap<String, Id>,
+    named: Names,
     /// Names that were used before their definition, and still lack one.
     undefined: BTreeSet<String>,
 }
 
-/// The table, and the place of the schema itself.
-pub(super) fn parse(text: &str, imports: &[(String, String)]) -> Result<(Vec<Type>, Id), Error> {
+/// The places of the named types.
+pub(super) type Names = HashMap<String, Id>;
+
+/// The table, the place of the schema itself, and the names.
+pub(super) fn parse(text: &str, imports: &[(String, String)]) -> Result<(Vec<Type>, Id, Names), Error> {
     let failed = |cause: String| invalid(format_args!("the Avro schema is not valid: {cause}"));
     let (mut parser, mut root) = (Parser::default(), 0);
     for text in imports.iter().map(|(_, text)| text.as_str()).chain([text]) {
@@ -99,7 +102,7 @@ pub(super) fn parse(text: &str, imports: &[(String, String)]) -> Result<(Vec<Typ
     }
     match parser.undefined.first() {
         Some(name) => Err(failed(format!("it has no type `{}`", excerpt(name)))),
-        None => Ok((parser.table, root)),
+        None => Ok((parser.table, root, parser.named)),
     }
 }
 

@@ -152,6 +152,10 @@ impl Codec for File {
         projection::new(&self.message(path)?, wanted)
     }
 
+    fn naming(&self, path: &[usize]) -> Result<Box<dyn Projection>, Error> {
+        Ok(Box::new(Some(self.message(path)?.full_name().to_owned())))
+    }
+
     fn writer(&self, path: &[usize]) -> Result<Box<dyn WriteRecord>, Error> {
         Ok(Box::new(write::Writer::new(&self.message(path)?)))
     }

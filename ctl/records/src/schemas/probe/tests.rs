@@ -1,0 +1,65 @@
+use serde_json::json;
+
+use super::*;
+use crate::schemas::{Language, Schema};
+
+fn fixture(name: &str) -> Vec<u8> {
+    std::fs::read(format!("{}/fixtures/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap()
+}
+
+fn text(it: &str) -> Found {
+    Found::Text(it.to_owned())
+}
+
+fn column(name: &str) -> Sought {
+    Sought::Column(name.to_owned())
+}
+
+fn find(schema: &Schema, path: &[usize], sought: &Sought, record: &[u8]) -> Found {
+    schema.probe(path, sought).unwrap().find(record).unwrap()
+}
+
+#[test]
+fn debeziums_envelope_shows_the_same_in_avro_and_json() {
+    let read = |name: &str| String::from_utf8(fixture(&format!("debezium/connect.{name}"))).unwrap();
+    let (schema, record) = (Schema::parse(Language::Avro, &read("avsc"), &[]).unwrap(), "debezium/connect.avro.bin");
+    for (sought, expected) in [
+        (column("op"), text("r")),
+        (column("source.table"), text("orders")),
+        (column("source.txId"), text("742")),
+        (column("after"), Found::Other),
+        (column("before"), Found::Nothing),
+        (column("before.id"), Found::Nothing),
+        (column("no.such"), Found::Nothing),
+        (Sought::SchemaName, text("connect.public.orders.Envelope")),
+    ] {
+        assert_eq!(find(&schema, &[], &sought, &fixture(record)), expected, "{sought:?}");
+        assert_eq!(JsonProbe::new(&sought).find(&read("json")), Ok(expected), "{sought:?}");
+    }
+}
+
+#[test]
+fn an_avro_union_has_the_name_and_the_fields_of_its_branch() {
+    let record = |name: &str, field: &str| json!({"type": "record", "name": name, "fields": [{"name": field, "type": "int"}]});
+    let union = json!(["null", record("a.Paid", "cents"), record("b.Closed", "code")]).to_string();
+    let schema = Schema::parse(Language::Avro, &union, &[]).unwrap();
+    for (record, name, cents) in [
+        (&[0_u8][..], Found::Nothing, Found::Nothing),
+        (&[2, 10], text("a.Paid"), text("5")),
+        (&[4, 10], text("b.Closed"), Found::Nothing),
+    ] {
+        assert_eq!([Sought::SchemaName, column("cents")].map(|it| find(&schema, &[], &it, record)), [name, cents]);
+    }
+    assert!(schema.probe(&[], &Sought::SchemaName).unwrap().find(&[6]).is_err());
+}
+
+#[test]
+fn a_protobuf_oneof_has_only_its_last_member_even_if_that_is_empty() {
+    let file = "syntax = 'proto3'; package a; message Paid { int32 cents = 1; } message Closed {} enum Kind { NONE = 0; CARD = 1; }
+        message Event { oneof it { Paid paid = 1; Closed closed = 2; } Kind kind = 3; }";
+    let schema = Schema::parse(Language::Protobuf, file, &[]).unwrap();
+    let all = |record: &[u8]| ["paid", "closed", "kind"].map(|name| find(&schema, &[2], &column(name), record));
+    assert_eq!(all(&[10, 2, 8, 5, 24, 1]), [Found::Other, Found::Nothing, text("CARD")]);
+    assert_eq!(all(&[10, 0, 18, 0]), [Found::Nothing, Found::Other, text("NONE")]);
+    assert_eq!([1, 2].map(|at| find(&schema, &[at], &Sought::SchemaName, &[])), [text("a.Closed"), text("a.Event")]);
+}
