@@ -151,6 +151,8 @@ prints '["ringfleet-client-tls","kafka"]' rendered Deployment connector-payments
 prints '["ringfleet.io/manifest","team"]' rendered Deployment connector-payments '.spec.template.metadata.annotations | keys'
 refuses store.claim render --set-json 'connectors.a={"spec": {"sink": {"topic": "t", "to": {"parquet": {}}}}}'
 prints '["at_least_once",false]' rendered ConfigMap connector-pager '.data["connector.yaml"] | fromjson.spec.sink | [.delivery, .envelope]'
+prints '[null,1]' rendered ConfigMap connector-orders '.data["connector.yaml"] | fromjson.spec.source.routes[0].when.is'
+refuses routes render --set-json 'connectors.a={"spec": {"source": {"kafka": {}, "set": "s", "routes": []}}}'
 refuses delivery render --set-json 'connectors.a={"spec": {"sink": {"topic": "t", "delivery": "once", "to": {"webhook": {}}}}}'
 refuses spec render --set 'connectors.a.secrets[0]=kafka'
 

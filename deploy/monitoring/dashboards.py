@@ -462,6 +462,7 @@ CONNECTORS = Board(
             by("connector, from", rate("@connector_live_sent_total")),
         ),
         Panel("Undone", "mps", "Sent, and then taken back by a recovery.", by("connector", rate("@connector_live_undone_total"))),
+        Panel("Routes", "mps", "Records by the route that took them.", by("connector, route, message", rate("@connector_routed_total"))),
     ],
     ("connector", "ringfleet_connector_state"),
 )

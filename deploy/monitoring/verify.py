@@ -60,6 +60,8 @@ def main() -> int:
         # Only a source has these.
         "ringfleet_connector_rows_": False,
         "ringfleet_connector_dropping_": False,
+        # Only a source with routes has this one.
+        "ringfleet_connector_routed_": False,
         # Only a source with event time has this one.
         "ringfleet_connector_watermark_": False,
     }

@@ -46,6 +46,14 @@ connectors:
           topic: payments
           protocol: tls
           sasl: {mechanism: PLAIN, username: {env: KAFKA_USER}, password: {file: /etc/ringfleet/secrets/kafka/password}}
+  orders:
+    spec:
+      source:
+        set: order
+        kafka: {brokers: ["kafka:9093"], topic: orders, protocol: tls}
+        routes:
+          - {when: {field: op, is: [null, 1]}, drop: true}
+          - {message: Put, within: after}
   pager:
     spec: {sink: {topic: alerts, delivery: at_least_once, envelope: false, to: {webhook: {url: "https://pager"}}}}
   archive:

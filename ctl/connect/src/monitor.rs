@@ -8,10 +8,13 @@ use std::time::Duration;
 use ringfleet_env::{Env, Instant};
 use ringfleet_proto::control::connectors::{ConnectorReport, LiveReport};
 use ringfleet_proto::control::drops::{DropWindow, Drops};
-use ringfleet_proto::control::rows::{RowCounts, listed, total};
+use ringfleet_proto::control::rows::{Causes, RowCounts, listed, total};
 use serde::{Deserialize, Serialize};
 
-use crate::manifest::Connector;
+use crate::manifest::{Connector, Spec};
+
+/// The cause of the rows that a route drops. The user has asked for that, so they are no sign of trouble.
+pub(crate) const FILTERED: &str = "filtered";
 
 /// A connector that waited for its destination for this share of a tick is under backpressure.
 const BLOCKED_SHARE_MIN: f64 = 0.9;
@@ -124,6 +127,8 @@ pub(crate) struct Monitor {
     pub skipped: Count,
     pub retries: Count,
     pub late: Count,
+    /// For each route of a source, its message and the records that it has taken.
+    pub routed: Vec<(String, Count)>,
     facts: Mutex<Facts>,
 }
 
@@ -173,13 +178,19 @@ struct Facts {
 }
 
 impl Facts {
+    fn unwanted_drops(&self) -> Causes {
+        let mut causes = self.rows.dropped.clone();
+        causes.remove(FILTERED);
+        causes
+    }
+
     fn remark(&self, now: Instant, now_ms: u64) -> Option<String> {
         let waiting = self.waiting_for.filter(|(_, since)| now - *since >= WAITING_SHOWN_AFTER);
         let dropping = self
             .drops
             .drops()
             .is_notable()
-            .then(|| format!("drops over a tenth of its rows{}", listed(&self.rows.dropped)));
+            .then(|| format!("drops over a tenth of its rows{}", listed(&self.unwanted_drops())));
         let waiting = waiting.map(|(partition, _)| format!("event time waits for partition {partition}"));
         let leap = self.leaper.map(|it| {
             format!("partition {it} has leapt far in time, and waits for a row of another partition to confirm it")
@@ -197,6 +208,10 @@ impl Facts {
 
 impl Monitor {
     pub(crate) fn new(env: &Env, connector: &Connector) -> Self {
+        let routes = match &connector.spec {
+            Spec::Source(source) => &source.routes[..],
+            Spec::Sink(_) => &[],
+        };
         Self {
             env: env.clone(),
             name: connector.name.clone(),
@@ -207,6 +222,7 @@ impl Monitor {
             skipped: Count::default(),
             retries: Count::default(),
             late: Count::default(),
+            routed: routes.iter().map(|it| (it.message.clone().unwrap_or_default(), Count::default())).collect(),
             facts: Mutex::new(Facts { live: connector.is_live().then(LiveReport::default), ..Facts::default() }),
         }
     }
@@ -324,7 +340,7 @@ impl Monitor {
     pub(crate) fn tick(&self) {
         let (mut facts, now) = (self.facts(), self.env.now());
         let (handled, diverted, dropped) =
-            (facts.rows.handled, total(&facts.rows.diverted), total(&facts.rows.dropped));
+            (facts.rows.handled, total(&facts.rows.diverted), total(&facts.unwanted_drops()));
         facts.drops.observe(now.as_ns() / 1_000_000, handled + diverted, dropped);
         facts.diversions.observe(now.as_ns() / 1_000_000, handled + dropped, diverted);
         let blocked = facts.blocked(now);

@@ -77,6 +77,11 @@ fn render(monitors: &[Monitor]) -> prometheus::Result<String> {
         "For how long a source has dropped over a tenth of its rows.",
         &["connector"],
     )?;
+    let routed = counters(
+        "ringfleet_connector_routed_total",
+        "Records that each route of a source has taken.",
+        &["connector", "route", "message"],
+    )?;
     let live =
         gauges("ringfleet_connector_live", "1 while a sink sends messages as they are published.", &["connector"])?;
     let sent = counters(
@@ -114,6 +119,9 @@ fn render(monitors: &[Monitor]) -> prometheus::Result<String> {
             }
             pending.with_label_values(&[name]).set(counts.pending as f64);
             dropping.with_label_values(&[name]).set(drops.for_ms.unwrap_or(0) as f64 / 1e3);
+        }
+        for (at, (message, count)) in monitor.routed.iter().enumerate() {
+            routed.with_label_values(&[name, &at.to_string(), message.as_str()]).inc_by(count.value() as f64);
         }
         if let Some(counts) = status.live {
             live.with_label_values(&[name]).set(u8::from(counts.is_live).into());

@@ -166,7 +166,7 @@ gateway:
   priorityClassName: ""
 
 # Connectors by name, one pod each; see docs/develop/connectors.md. An entry has:
-#   spec: that of a Connector manifest, with a sink's `delivery` and `envelope`. Required.
+#   spec: that of a Connector manifest, with a source's `routes` and a sink's `delivery` and `envelope`. Required.
 #   secrets: names of Secrets, each mounted at /etc/ringfleet/secrets/NAME.
 #   resources (default: requests of 100m and 256Mi), extraArgs, extraEnv, podAnnotations, nodeSelector, tolerations, priorityClassName.
 connectors: {}

@@ -118,6 +118,10 @@ impl Broker {
     pub fn send_bytes(&self, topic: &str, partition: i32, key: &[u8], value: Option<&[u8]>) -> Result<()> {
         let mut record = BaseRecord::<[u8], [u8]>::to(topic).partition(partition).key(key);
         record.payload = value;
+        self.send_record(record)
+    }
+
+    pub fn send_record(&self, mut record: BaseRecord<'_, [u8], [u8]>) -> Result<()> {
         while let Err((error, unsent)) = self.producer.send(record) {
             ensure!(error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), error);
             self.producer.poll(Duration::from_millis(10));

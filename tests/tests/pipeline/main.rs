@@ -11,6 +11,7 @@ mod front;
 #[allow(dead_code, reason = "the black-box tests use the rest")]
 #[path = "../blackbox/durability/minio.rs"]
 mod minio;
+mod orders;
 mod outputs;
 mod python;
 mod rig;
@@ -26,6 +27,7 @@ mod full_pipeline {
     mod outages;
     mod partitions;
     mod registries;
+    mod routes;
     mod security;
     mod sinks;
     mod source;

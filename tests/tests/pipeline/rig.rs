@@ -6,9 +6,12 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
+use ringfleet::config::{ConfigFile, ContextEntry};
 use ringfleet::local::LocalConfig;
 use ringfleet_actors::counter::{Count, Counter, Read};
+use ringfleet_client::{Client, ClientConfig};
 use ringfleet_env::Env;
+use ringfleet_link::{Identity, Role};
 use ringfleet_tests::cluster::{PATIENCE, TestCluster, with_apps};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -67,6 +70,27 @@ impl Rig {
 
     pub fn path(&self, name: &str) -> PathBuf {
         self.cluster.local.folder().join(name)
+    }
+
+    /// Returns a client of the new tenant's operator.
+    pub fn add_tenant(&self, tenant: &str) -> Result<Client> {
+        self.ctl(&format!("tenant apply {tenant}"))?;
+        self.ctl(&format!("ca issue operator admin --tenant {tenant} --identity {tenant}"))?;
+        let (mut context, folder) = (self.cluster.local.context(Role::Operator), self.path(tenant));
+        (context.credentials.certificate, context.credentials.key) = (folder.join("tls.crt"), folder.join("tls.key"));
+        let (mut file, coordinators) = (ConfigFile::default(), context.cluster.coordinators.clone());
+        for name in ["operator", "client"].map(str::to_owned) {
+            let (cluster, credentials) = (context.cluster.name.clone(), context.credentials.name.clone());
+            file.contexts.push(ContextEntry { name, cluster, credentials });
+        }
+        (file.clusters, file.credentials) = (vec![context.cluster], vec![context.credentials]);
+        file.save(&self.path(&format!("{tenant}.yaml")))?;
+        Ok(Client::new(&self.env, ClientConfig::new(coordinators, Identity::load(&*self.env.disk(), &folder)?))?)
+    }
+
+    /// Later commands and connectors are those of this tenant's operator, or else the cluster's.
+    pub fn act_for(&mut self, tenant: Option<&str>) {
+        self.config = self.path(&format!("{}.yaml", tenant.unwrap_or("config"))).display().to_string();
     }
 
     fn command(&self, role: &str) -> Command {

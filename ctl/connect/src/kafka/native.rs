@@ -1,4 +1,4 @@
-//! The calls of librdkafka that the `rdkafka` crate does not wrap: topic IDs, leader epochs, batches of records, and tokens with SASL extensions.
+//! The calls of librdkafka that the `rdkafka` crate does not wrap: topic IDs, leader epochs, headers by name, batches of records, and tokens with SASL extensions.
 
 #![allow(unsafe_code)]
 
@@ -117,6 +117,18 @@ pub(crate) fn flush<C: ClientContext>(client: &Client<C>, limit: Duration) {
 pub(crate) fn leader_epoch(record: &BorrowedMessage<'_>) -> Option<u32> {
     // SAFETY: the record is borrowed.
     unsafe { c::rd_kafka_message_leader_epoch(record.ptr()) }.try_into().ok()
+}
+
+/// The value of the last header of this name, unless it is null. The crate's own iterator panics at a name that is not UTF-8.
+pub(crate) fn last_header<'a>(record: &'a BorrowedMessage<'_>, name: &CStr) -> Option<&'a [u8]> {
+    let (mut headers, mut value, mut size) = (null_mut(), std::ptr::null(), 0);
+    let is_ok = |code| RDKafkaErrorCode::from(code) == RDKafkaErrorCode::NoError;
+    // SAFETY: the headers and their values belong to the record, which is borrowed. Each pointer is read only after a success.
+    unsafe {
+        let is_found = is_ok(c::rd_kafka_message_headers(record.ptr(), &mut headers))
+            && is_ok(c::rd_kafka_header_get_last(headers, name.as_ptr(), &mut value, &mut size));
+        (is_found && !value.is_null()).then(|| std::slice::from_raw_parts(value.cast(), size))
+    }
 }
 
 /// Panics beyond the list's end.

@@ -14,7 +14,8 @@ const DURATION_MAX: Duration = Duration::from_secs(366 * 86_400);
 #[serde(deny_unknown_fields)]
 #[cfg_attr(not(feature = "kafka"), allow(dead_code))]
 pub(crate) struct EventTime {
-    pub field: String,
+    /// It may be absent if each route has its own.
+    pub field: Option<String>,
     #[serde(default, deserialize_with = "duration")]
     pub lateness: Option<Duration>,
     #[serde(default, deserialize_with = "duration")]

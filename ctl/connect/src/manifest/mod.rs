@@ -2,6 +2,7 @@
 
 mod event_time;
 mod kafka;
+mod routes;
 mod schemas;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,8 @@ pub(crate) use self::event_time::EventTime;
 use self::kafka::check_topic;
 #[cfg_attr(not(feature = "kafka"), allow(unused_imports))]
 pub(crate) use self::kafka::{Kafka, OAuth, Protocol};
+#[cfg_attr(not(feature = "kafka"), allow(unused_imports))]
+pub(crate) use self::routes::{Condition, Route, Spellings};
 #[cfg_attr(not(feature = "kafka"), allow(unused_imports))]
 pub(crate) use self::schemas::{Format, Registry, Schemas};
 use crate::secret::Setting;
@@ -70,7 +73,9 @@ pub(crate) enum Spec {
 pub(crate) struct Source {
     pub kafka: Kafka,
     pub set: String,
-    pub message: String,
+    pub message: Option<String>,
+    #[serde(default)]
+    pub routes: Vec<Route>,
     #[serde(default)]
     pub format: Format,
     #[serde(default)]
@@ -266,11 +271,14 @@ impl Connector {
         matches!(&self.spec, Spec::Sink(sink) if sink.delivery == Delivery::AtLeastOnce)
     }
 
-    /// Such as `kafka:payments -> set:accounts`.
+    /// Such as `kafka:payments -> set:accounts`. A source with routes adds its messages.
     #[must_use]
     pub fn route(&self) -> String {
         match &self.spec {
-            Spec::Source(source) => format!("kafka:{} -> set:{}", source.kafka.topic, source.set),
+            Spec::Source(source) => {
+                let ends = format!("kafka:{} -> set:{}", source.kafka.topic, source.set);
+                if source.routes.is_empty() { ends } else { format!("{ends} ({})", source.messages().join(", ")) }
+            }
             Spec::Sink(sink) => match &sink.to {
                 Target::Kafka(kafka) => format!("topic:{} -> kafka:{}", sink.topic, kafka.topic),
                 Target::Parquet(_) => format!("topic:{} -> parquet", sink.topic),
@@ -318,9 +326,15 @@ impl Sink {
 }
 
 impl Source {
+    /// The languages of the records' keys that it reads.
+    pub(crate) fn key_languages(&self) -> impl Iterator<Item = Language> {
+        self.all_routes().into_iter().filter_map(|route| route.key?.language())
+    }
+
     fn check(&self) -> Result<(), String> {
         self.kafka.check()?;
-        self.schema.check_source(self.format, self.key.language().is_some())?;
+        self.check_routes()?;
+        self.schema.check_source(self.format, self.key_languages().next().is_some())?;
         if self.threads.is_some_and(|threads| threads.get() > THREADS_MAX) {
             return Err(format!("threads: at most {THREADS_MAX} are possible"));
         }
@@ -409,7 +423,7 @@ spec:
         let page = std::fs::read_to_string(path).unwrap();
         let blocks = page.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
         let parsed = blocks.filter(|it| it.contains("kind: Connector")).map(|it| Connector::parse_all("page", it));
-        assert_eq!(parsed.flat_map(Result::unwrap).count(), 2);
+        assert_eq!(parsed.flat_map(Result::unwrap).count(), 3);
         let webhook = page.split("```yaml\nto:").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
         let head = SOURCE.split_once("  source:").unwrap().0;
         let sink = format!("{head}  sink:\n    topic: t\n    to:{}", webhook.replace('\n', "\n    "));

@@ -49,7 +49,7 @@ pub(crate) struct Registry {
 }
 
 /// The first cause whose condition holds.
-fn refuse<const N: usize>(rules: [(bool, &str); N]) -> Result<(), String> {
+pub(super) fn refuse<const N: usize>(rules: [(bool, &str); N]) -> Result<(), String> {
     rules.iter().find(|(holds, _)| *holds).map_or(Ok(()), |(_, cause)| Err((*cause).to_owned()))
 }
 

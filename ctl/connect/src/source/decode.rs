@@ -1,13 +1,15 @@
 //! The key and value of a Kafka record, as messages.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 
 use arrow_buffer::Buffer;
 use arrow_ipc::reader::StreamDecoder;
 use ringfleet_records::arrow::BatchEncoder;
-use ringfleet_records::schemas::{self, Schema};
-use ringfleet_records::{Encoder, JsonEncoder, Key, Keys, Layout, Rows};
+use ringfleet_records::schemas::{self, Language, Schema};
+use ringfleet_records::{Encoder, Error, JsonEncoder, Key, Keys, Rows};
 
+use super::target::Target;
 use super::writers::{Questions, Writers};
 use crate::failure::{Failure, Outcome};
 use crate::manifest::{Format, KeyFormat, KeyFrom, Source};
@@ -21,6 +23,8 @@ pub(super) const RECORD_ROWS_MAX: usize = 1_000_000;
 pub(super) enum Refusal {
     /// It never will.
     Bad(String),
+    /// No route takes it.
+    NoRoute(String),
     /// Nothing can be said about it now.
     Stop(Failure),
 }
@@ -46,65 +50,96 @@ pub(super) struct Decoder {
     record_key: Option<(KeyFormat, Keys)>,
     /// Present if that key has a schema.
     key_writers: Option<Writers>,
+    /// The field that takes the record's timestamp.
+    stamped: Option<String>,
 }
 
-/// The encoder with the source's columns, units and defaults.
-pub(super) fn mapped(spec: &Source, encoder: Result<Encoder, ringfleet_records::Error>) -> Outcome<Encoder> {
-    let mut encoder = encoder.map_err(|error| Failure::fatal("reading the message's fields", error))?;
-    for (field, column) in &spec.columns {
-        encoder.rename(field, column).map_err(|error| Failure::fatal("spec.source.columns", error))?;
-    }
-    let units = Vec::from_iter(spec.units.clone());
-    encoder.set_units(&units).map_err(|error| Failure::fatal("spec.source.units", error))?;
-    for (field, value) in &spec.defaults {
-        encoder.set_default(field, value).map_err(|error| Failure::fatal("spec.source.defaults", error))?;
-    }
-    Ok(encoder)
+/// The decoder for records that all have the schema of one file.
+pub(super) fn from_file(
+    spec: &Source,
+    (language, file): (Language, &Path),
+    make: impl FnOnce(&Schema, &[usize]) -> Result<schemas::Decoder, Error>,
+) -> Outcome<schemas::Decoder> {
+    let make = |schema: Schema| make(&schema, &schema.path_of(spec.schema.message.as_deref())?);
+    let decoder = Document::read(language, file)?.parse(language).and_then(|it| make(it).map_err(|it| it.to_string()));
+    decoder.map_err(|cause| Failure::fatal(format_args!("reading {}", file.display()), cause))
+}
+
+#[inline]
+pub(super) fn json_text(value: &[u8]) -> Result<&str, String> {
+    str::from_utf8(unframed(value)).map_err(|_| "the value is not UTF-8, so it is not JSON".to_owned())
+}
+
+/// Fails if the encoder cannot do without a value.
+fn check_tombstone(encoder: &Encoder) -> Result<(), String> {
+    encoder.required().next().map_or(Ok(()), |column| Err(format!("a tombstone has no value for `{column}`")))
 }
 
 impl Decoder {
-    pub(super) fn new(spec: &Source, layout: &Layout, keys: Keys, questions: &Questions) -> Outcome<Self> {
-        let keys = keys.with_option("key_form: ");
-        let (encoder, record_key) = match &spec.key {
+    pub(super) fn new(spec: &Source, target: &Target, keys: Keys, questions: &Questions) -> Outcome<Self> {
+        let (keys, Target { route, layout, .. }) = (keys.with_option("key_form: "), target);
+        let key = route.key.as_ref().unwrap_or(&spec.key);
+        let (encoder, record_key) = match key {
             KeyFrom::Field(field) => (Encoder::new(layout, field, &keys), None),
             KeyFrom::Fields(fields) => (Encoder::keyed(layout, fields, "key", &keys), None),
             KeyFrom::Record(format) => (Encoder::without_key(layout), Some((*format, keys))),
         };
-        let encoder = mapped(spec, encoder)?;
+        let mut encoder = target.mapped(encoder)?;
+        if let Some(field) = &route.timestamp {
+            encoder.reserve_time(field).map_err(|error| target.mistake("timestamp", error))?;
+        }
+        if route.is_for_tombstones() {
+            let advise = |cause: String| target.mistake("message", cause + "; set `defaults` or `timestamp`");
+            check_tombstone(&encoder).map_err(advise)?;
+        }
         let subject = |part: &str| format!("{}-{part}", spec.kafka.topic);
         let values = match (spec.format.language(), &spec.schema.file) {
             (Some(language), Some(file)) => {
-                let decoder =
-                    |schema: Schema| schema.decoder(&schema.path_of(spec.schema.message.as_deref())?, &encoder);
-                let decoder = Document::read(language, file)?
-                    .parse(language)
-                    .and_then(|it| decoder(it).map_err(|it| it.to_string()));
-                Values::Bare(
-                    decoder.map_err(|cause| Failure::fatal(format_args!("reading {}", file.display()), cause))?,
-                )
+                Values::Bare(from_file(spec, (language, file), |schema, path| schema.decoder(path, &encoder))?)
             }
             (Some(language), None) => Values::Prefixed(Writers::new(language, subject("value"), questions)),
             (None, _) if spec.format == Format::Arrow => Values::Arrow,
             (None, _) => Values::Json(Box::new(JsonEncoder::new(encoder.clone()))),
         };
-        let key_writers = spec.key.language().map(|language| Writers::new(language, subject("key"), questions));
-        Ok(Self { values, encoder, record_key, key_writers })
+        let key_writers = key.language().map(|language| Writers::new(language, subject("key"), questions));
+        Ok(Self { values, encoder, record_key, key_writers, stamped: route.timestamp.clone() })
+    }
+
+    /// Whether it refuses a value that lacks this nested record.
+    pub(super) fn needs(&self, outer: &str) -> bool {
+        self.encoder.required().any(|column| column.strip_prefix(outer).is_some_and(|rest| rest.starts_with('.')))
+    }
+
+    /// Gives the record's timestamp to its rows, which begin at `first`, or else removes them.
+    pub(super) fn stamp(
+        &self,
+        time_ms: impl FnOnce() -> Option<i64>,
+        rows: &mut Rows,
+        first: usize,
+    ) -> Result<(), String> {
+        let Some(field) = &self.stamped else { return Ok(()) };
+        let set = |time_ms| self.encoder.set_times(field, time_ms, rows, first).map_err(|it| it.to_string());
+        let stamped = time_ms().ok_or_else(|| "it has none".to_owned()).and_then(set);
+        stamped.map_err(|cause| format!("the record's timestamp: {cause}")).inspect_err(|_| rows.truncate(first))
     }
 
     /// Appends all messages of a record, or none.
-    pub(super) fn decode(&mut self, key: Option<&[u8]>, value: &[u8], rows: &mut Rows) -> Result<(), Refusal> {
+    pub(super) fn decode(&mut self, key: Option<&[u8]>, value: Option<&[u8]>, rows: &mut Rows) -> Result<(), Refusal> {
         let (key, first) = (self.key(key)?, rows.len());
-        let encoded = match &mut self.values {
-            Values::Json(encoder) => match str::from_utf8(unframed(value)) {
-                Ok(text) => encoder.encode(text, rows).map_err(|error| error.to_string()),
-                Err(_) => Err("the value is not UTF-8, so it is not JSON".to_owned()),
-            },
+        let encoded = match (&mut self.values, value) {
+            (_, None) => check_tombstone(&self.encoder)
+                .and_then(|()| self.encoder.encode_defaults(rows).map_err(|error| error.to_string())),
+            (Values::Json(encoder), Some(value)) => {
+                encoder.encode(json_text(value)?, rows).map_err(|error| error.to_string())
+            }
             // Arrow panics on some damaged input, and such a record would stop every start.
-            Values::Arrow => catch_unwind(AssertUnwindSafe(|| self.arrow(value, rows)))
+            (Values::Arrow, Some(value)) => catch_unwind(AssertUnwindSafe(|| self.arrow(value, rows)))
                 .unwrap_or_else(|_| Err("the Arrow stream is damaged".to_owned()))
                 .inspect_err(|_| rows.truncate(first)),
-            Values::Bare(decoder) => decoder.decode(&self.encoder, value, rows).map_err(|error| error.to_string()),
-            Values::Prefixed(writers) => {
+            (Values::Bare(decoder), Some(value)) => {
+                decoder.decode(&self.encoder, value, rows).map_err(|error| error.to_string())
+            }
+            (Values::Prefixed(writers), Some(value)) => {
                 let (decoder, record) = writers.open(value, |schema, path| schema.decoder(path, &self.encoder))?;
                 decoder.decode(&self.encoder, record, rows).map_err(|error| error.to_string())
             }
@@ -192,7 +227,7 @@ mod tests {
     use arrow_ipc::writer::StreamWriter;
     use ringfleet_client::KeyType;
     use ringfleet_proto::control::{FieldReport, Scalar};
-    use ringfleet_records::KeyForm;
+    use ringfleet_records::{KeyForm, Layout};
 
     use super::*;
 
@@ -200,9 +235,10 @@ mod tests {
         let text = format!("{{kafka: {{brokers: 'a:1', protocol: tls, topic: t}}, set: s, message: M, {fields}}}");
         let spec = ringfleet_config::yaml::single("f", &text).unwrap().unwrap();
         let field = FieldReport { name: "amount".into(), scalar: Scalar::U8, count: 0, offset_bytes: 0 };
+        let layout = Layout::of_fields(&[field], 1);
         Decoder::new(
             &spec,
-            &Layout::of_fields(&[field], 1),
+            &Target::all(&spec, |_| Ok((0, layout.clone()))).unwrap()[0],
             Keys::new(KeyForm::Auto, "t").typed(key_type),
             &tokio::sync::mpsc::unbounded_channel().0,
         )
@@ -211,7 +247,7 @@ mod tests {
 
     fn decode(decoder: &mut Decoder, key: Option<&[u8]>, value: &[u8]) -> Result<Vec<(u64, u8)>, String> {
         let mut rows = Rows::new();
-        let decoded = decoder.decode(key, value, &mut rows);
+        let decoded = decoder.decode(key, Some(value), &mut rows);
         assert!(decoded.is_ok() || rows.is_empty() && rows.payloads().is_empty() && rows.texts().count() == 0);
         let decoded = decoded.map_err(|refusal| format!("{refusal:?}"));
         decoded.map(|()| rows.iter().map(|(key, payload)| (key, payload[0])).collect())
@@ -273,7 +309,7 @@ mod tests {
         let mut by_text = decoder("format: arrow, key: {field: id}", KeyType::Text);
         assert!(decode(&mut by_text, None, &stream(&[&[1, 2], &[300]])).unwrap_err().contains("300"));
         let mut rows = Rows::new();
-        decoder("format: arrow", KeyType::Text).decode(Some(b"ann"), &stream(&[&[1, 2]]), &mut rows).unwrap();
+        decoder("format: arrow", KeyType::Text).decode(Some(b"ann"), Some(&stream(&[&[1, 2]])), &mut rows).unwrap();
         assert_eq!(Vec::from_iter(rows.texts()), ["ann", "ann"]);
         for other in [&b"{\"amount\": 1}"[..], b"", b"ARROW1\0\0", &[0; 4]] {
             assert!(decode(&mut by_field, None, other).is_err());

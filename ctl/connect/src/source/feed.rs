@@ -28,7 +28,8 @@ pub(super) struct Feed<'a> {
     pub context: &'a Context<'a>,
     producer: &'a mut Producer,
     history: &'a mut History,
-    kind: u16,
+    /// The message of each target.
+    kinds: Vec<u16>,
     dead_letters: Option<Arc<DeadLetters>>,
     /// For each partition, the offset below which nothing will be read again.
     durable: &'a RefCell<BTreeMap<u32, i64>>,
@@ -42,12 +43,12 @@ impl<'a> Feed<'a> {
     pub(super) fn new(
         context: &'a Context<'a>,
         (producer, history): (&'a mut Producer, &'a mut History),
-        kind: u16,
+        kinds: Vec<u16>,
         dead_letters: Option<DeadLetters>,
         durable: &'a RefCell<BTreeMap<u32, i64>>,
     ) -> Self {
         let (dead_letters, now) = (dead_letters.map(Arc::new), context.env.now());
-        Self { context, producer, history, kind, dead_letters, durable, looked: now, acked: (0, now), refused: 0 }
+        Self { context, producer, history, kinds, dead_letters, durable, looked: now, acked: (0, now), refused: 0 }
     }
 
     /// Returns `Ok` only when the process stops.
@@ -84,10 +85,9 @@ impl<'a> Feed<'a> {
     /// Stores what must precede the rows of a batch.
     pub(super) async fn begin(&mut self, batch: &mut Batch) -> Outcome {
         self.history.raise(self.context, batch).await?;
-        let origins = Vec::from_iter(batch.letters.iter().map(|it| (it.partition, position::of(it.offset, 0))));
         self.bury(std::mem::take(&mut batch.letters)).await?;
-        for (partition, position) in origins {
-            self.producer.count_unreadable(partition, position, Unsent::Diverted("unreadable"));
+        for (partition, position, why) in std::mem::take(&mut batch.unsent) {
+            self.producer.count_unreadable(partition, position, why);
         }
         Ok(())
     }
@@ -102,9 +102,10 @@ impl<'a> Feed<'a> {
     pub(super) async fn send_rows(&mut self, batch: &Batch, range: Range<usize>) -> Outcome {
         let texts = Vec::from_iter(range.clone().map_while(|at| batch.rows.text(at)));
         let origins = &batch.origins[range.clone()];
-        let rows = range.map(|at| batch.rows.row(at)).zip(origins);
-        let records =
-            Vec::from_iter(rows.map(|((key, payload), origin)| Record::new(origin.1, key, self.kind, payload)));
+        let records = Vec::from_iter(range.zip(origins).map(|(at, origin)| {
+            let (key, payload) = batch.rows.row(at);
+            Record::new(origin.1, key, self.kinds[batch.target(at)], payload)
+        }));
         let mut first = 0;
         while first < records.len() {
             let mut end = records.len().min(first + CHUNK_ROWS);
@@ -161,6 +162,7 @@ impl<'a> Feed<'a> {
             self.producer.advance(partition, position::of(next, 0))?;
         }
         self.context.monitor.skipped.add(batch.tombstones);
+        self.context.monitor.routed.iter().zip(&batch.routed).for_each(|((_, count), more)| count.add(*more));
         Ok(())
     }
 

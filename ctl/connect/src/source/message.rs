@@ -1,7 +1,8 @@
-//! Notices when a deployment changes the message that a source sends.
+//! Notices when a deployment changes a message that a source sends.
 
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use ringfleet_client::Session;
 use ringfleet_config::by_name::NamedSet;
 use ringfleet_proto::control::layouts::Reading;
@@ -12,8 +13,17 @@ use crate::run::Context;
 /// How often the session's directory is looked at. Until then, an added field gets its default.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Returns when the set's type has added a field to the message, or no longer reads it. The next attempt takes the new layout.
-pub(super) async fn changed(context: &Context<'_>, session: &Session, set: &NamedSet, message: &str) -> Failure {
+/// Returns when the set's type has added a field to one of the messages, or no longer reads it. The next attempt takes the new layouts.
+pub(super) async fn any_changed(
+    context: &Context<'_>,
+    session: &Session,
+    set: &NamedSet,
+    messages: &[&str],
+) -> Failure {
+    select_all(messages.iter().map(|message| Box::pin(changed(context, session, set, message)))).await.0
+}
+
+async fn changed(context: &Context<'_>, session: &Session, set: &NamedSet, message: &str) -> Failure {
     let layout = |ty: &ringfleet_proto::control::TypeReport| {
         ty.handles.iter().find(|it| it.name == message).map(|it| ty.layout_of(it))
     };

@@ -17,7 +17,9 @@ mod position;
 mod probe;
 mod reader;
 mod resume;
+mod router;
 mod takeover;
+mod target;
 mod watch;
 mod writers;
 
@@ -33,12 +35,13 @@ use ringfleet_proto::control::credentials::{SecurityAnswer, SecurityVerb};
 use tokio::sync::mpsc;
 
 use self::dead_letters::DeadLetters;
-use self::decode::Decoder;
 use self::feed::Feed;
 use self::history::History;
 use self::paced::{Paced, Remembered, Timing};
 use self::probe::Probe;
 use self::reader::Stop;
+use self::router::Router;
+use self::target::Target;
 use crate::failure::{Failure, Outcome};
 use crate::kafka::Settings;
 use crate::manifest::{Source, Start};
@@ -60,7 +63,7 @@ struct Kept {
 }
 
 pub(crate) async fn run(context: &Context<'_>, spec: &Source) -> Outcome {
-    spec.format.language().into_iter().chain(spec.key.language()).try_for_each(check_built)?;
+    spec.format.language().into_iter().chain(spec.key_languages()).try_for_each(check_built)?;
     let mut kept = Kept::default();
     let once = async || match attempt(context, spec, &mut kept).await {
         Err(_) if spec.event_time.is_some() && reclaim(context, kept.producer.as_mut()).await => {
@@ -94,13 +97,13 @@ async fn attempt(context: &Context<'_>, spec: &Source, kept: &mut Kept) -> Outco
 
     let set = NamedSet::find(client, producer.session(), &spec.set, timeout).await;
     let set = set.map_err(Failure::retry)?;
-    let (kind, layout) = set.handled(&spec.message).map_err(Failure::exit)?;
+    let targets = Target::all(spec, |message| set.handled(message).map_err(Failure::exit))?;
     let cores = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get).min(THREADS_DEFAULT_MAX);
     let partitions = survey.extents.len();
     let (timing, threads) = match &spec.event_time {
         Some(it) => {
             let claim = async || takeover::claim(context, (spec, it), &set, producer).await;
-            (Some(Timing::new((it, &settings), (spec, &layout), partitions, claim).await?), partitions)
+            (Some(Timing::new((it, &settings), &targets, partitions, claim).await?), partitions)
         }
         None => {
             takeover::check_untimed(context, spec, producer).await?;
@@ -108,8 +111,8 @@ async fn attempt(context: &Context<'_>, spec: &Source, kept: &mut Kept) -> Outco
         }
     };
     let (questions, asked) = mpsc::unbounded_channel();
-    let decoders = (0..threads).map(|_| Decoder::new(spec, &layout, set.keys(spec.key_form), &questions));
-    let decoders = decoders.collect::<Outcome<_>>()?;
+    let routers = (0..threads).map(|_| Router::new(spec, &targets, &set.keys(spec.key_form), &questions));
+    let routers = routers.collect::<Outcome<_>>()?;
     let dead_letters = spec.dead_letter_topic.as_ref().map(|topic| DeadLetters::new(&settings, topic)).transpose()?;
 
     let mut history = History::open(context, spec, producer, survey.identity).await?;
@@ -119,7 +122,7 @@ async fn attempt(context: &Context<'_>, spec: &Source, kept: &mut Kept) -> Outco
     let gaps = gaps.transpose()?.unwrap_or_default();
     probe.expect(survey.identity);
     let queues = if timing.is_some() { threads } else { 1 };
-    let mut readers = reader::start((&settings, &probe), (decoders, queues), &resumed, dead_letters.is_some())?;
+    let mut readers = reader::start((&settings, &probe), (routers, queues), &resumed, dead_letters.is_some())?;
     // After a failure, it has to last until the next look.
     if !context.monitor.is_failing() {
         context.monitor.works();
@@ -131,7 +134,8 @@ async fn attempt(context: &Context<'_>, spec: &Source, kept: &mut Kept) -> Outco
         Paced::new(context, (timing, producer.resumed()), (&gaps, &resumed, readers), (&probe, &ends, &kept.event_time))
     });
     let session = producer.session().clone();
-    let feed = Feed::new(context, (producer, &mut history), kind, dead_letters, &durable);
+    let (kinds, messages) = (targets.iter().map(|it| it.kind).collect(), spec.messages());
+    let feed = Feed::new(context, (producer, &mut history), kinds, dead_letters, &durable);
     let feeding = async {
         match paced {
             Some(paced) => paced.run(feed).await,
@@ -141,7 +145,7 @@ async fn attempt(context: &Context<'_>, spec: &Source, kept: &mut Kept) -> Outco
     let fed = tokio::select! {
         fed = feeding => fed,
         failure = watch::watch(context, &probe, survey, (&durable, &ends)) => Err(failure.into()),
-        failure = message::changed(context, &session, &set, &spec.message) => Err(failure.into()),
+        failure = message::any_changed(context, &session, &set, &messages) => Err(failure.into()),
         failure = kept.schemas.answer(context.env, registry, asked) => Err(failure.into()),
     };
     match fed {

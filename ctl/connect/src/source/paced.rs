@@ -9,21 +9,21 @@ use std::task::Poll;
 use std::time::Duration;
 
 use rdkafka::Timestamp;
-use rdkafka::message::OwnedMessage;
+use rdkafka::message::{Header, OwnedHeaders, OwnedMessage};
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_client::Resumed;
-use ringfleet_client::event_time::{Fate, Origin, Pacer, Rule, Step, Supply, Watermarker};
+use ringfleet_client::event_time::{Fate, Origin, Pacer, Rule, Step, Stored, Supply, Watermarker};
 use ringfleet_env::Instant;
-use ringfleet_records::{Encoder, Layout, TimeField};
+use ringfleet_records::{Encoder, TimeField};
 
 use super::dead_letters::{DeadLetters, Letter};
-use super::decode::mapped;
 use super::feed::{Feed, LOOK};
 use super::position;
 use super::probe::{Probe, Survey};
 use super::reader::{Batch, Batches, Stop};
 use super::resume::Resume;
 use super::takeover::Gap;
+use super::target::Target;
 use super::watch::Ends;
 use crate::failure::{Failure, Outcome};
 use crate::kafka::Settings;
@@ -35,10 +35,10 @@ const PARTITIONS_MAX: usize = 64;
 const IDLE_AFTER_DEFAULT: Duration = Duration::from_secs(10);
 
 /// The event-time settings of one attempt to run the source.
-pub(super) struct Timing {
-    field: TimeField,
-    layout: Layout,
-    message: String,
+pub(super) struct Timing<'a> {
+    targets: &'a [Target],
+    /// One for each target.
+    fields: Vec<TimeField>,
     rule: Rule,
     lateness_ms: u64,
     idle_after: Duration,
@@ -46,11 +46,11 @@ pub(super) struct Timing {
     watermarker: Watermarker,
 }
 
-impl Timing {
+impl<'a> Timing<'a> {
     /// `claim` comes last, so that a source with wrong settings owns nothing.
     pub(super) async fn new(
         (spec, settings): (&EventTime, &Arc<Settings>),
-        (source, layout): (&Source, &Layout),
+        targets: &'a [Target],
         partitions: usize,
         claim: impl AsyncFnOnce() -> Outcome<Watermarker>,
     ) -> Outcome<Self> {
@@ -59,10 +59,15 @@ impl Timing {
             return Err(fatal(format!("the topic has {partitions} partitions, and the limit is {PARTITIONS_MAX}")));
         }
         let ms = |duration: Duration| duration.as_millis() as u64;
+        let field = |target: &Target| {
+            let name = target.route.time.as_ref().or(spec.field.as_ref()).map_or("", String::as_str);
+            let setting = if target.number.is_some() { "time" } else { "event_time" };
+            let field = target.mapped(Encoder::without_key(&target.layout))?.time_field(name);
+            field.map_err(|cause| target.mistake(setting, cause))
+        };
         Ok(Self {
-            field: mapped(source, Encoder::without_key(layout))?.time_field(&spec.field).map_err(fatal)?,
-            layout: layout.clone(),
-            message: source.message.clone(),
+            targets,
+            fields: targets.iter().map(field).collect::<Outcome<_>>()?,
             rule: Rule::new(spec.lateness.map_or(0, ms), spec.every.map(ms)),
             lateness_ms: spec.lateness.map_or(0, ms),
             idle_after: spec.idle_after.unwrap_or(IDLE_AFTER_DEFAULT),
@@ -89,14 +94,22 @@ impl Timing {
         Ok(gaps)
     }
 
-    /// The dead letter of a late or wild row: its message as JSON, and its key as text.
+    #[inline]
+    fn time_ms(&self, batch: &Batch, at: usize) -> u64 {
+        self.fields[batch.target(at)].read(batch.rows.row(at).1)
+    }
+
+    /// The dead letter of a late or wild row: its message as JSON, and its key as text. With routes, a header names the message.
     fn dead_letter(&self, batch: &Batch, at: usize, fate: Fate) -> Letter {
         let ((key, payload), (partition, position)) = (batch.rows.row(at), batch.origins[at]);
         let (offset, key) =
             (position::offset(position), batch.rows.text(at).map_or_else(|| key.to_string(), str::to_owned));
-        let value = self.layout.to_object(payload).ok().and_then(|fields| serde_json::to_vec(&fields).ok());
+        let Target { layout, message, number, .. } = &self.targets[batch.target(at)];
+        let headers =
+            number.map(|_| OwnedHeaders::new().insert(Header { key: "ringfleet.message", value: Some(message) }));
+        let value = layout.to_object(payload).ok().and_then(|fields| serde_json::to_vec(&fields).ok());
         let record =
-            OwnedMessage::new(value, Some(key.into()), String::new(), Timestamp::NotAvailable, 0, offset, None);
+            OwnedMessage::new(value, Some(key.into()), String::new(), Timestamp::NotAvailable, 0, offset, headers);
         let error = if fate == Fate::Late { "late" } else { "wild" }.to_owned();
         Letter { partition, offset, error, record: Some(record) }
     }
@@ -121,8 +134,10 @@ struct PartitionReader {
 }
 
 pub(super) struct Paced<'a> {
-    timing: Timing,
+    timing: Timing<'a>,
     pacer: Pacer<Batch>,
+    /// A pacer follows the warmed history of one message. With several, each has another here, which judges only the rows of that time.
+    histories: BTreeMap<&'a str, Pacer<()>>,
     resumed: Resumed,
     readers: Vec<PartitionReader>,
     probe: &'a Arc<Probe>,
@@ -136,16 +151,22 @@ impl<'a> Paced<'a> {
     /// `readers` are in the order of the partitions.
     pub(super) fn new(
         context: &Context<'_>,
-        (timing, resumed): (Timing, Resumed),
+        (timing, resumed): (Timing<'a>, Resumed),
         (gaps, starts, readers): (&BTreeMap<u32, Gap>, &BTreeMap<u32, Resume>, Vec<Batches>),
         (probe, ends, remembered): (&'a Arc<Probe>, &'a RefCell<Ends>, &'a Remembered),
     ) -> Self {
         let history_end_ms = timing.watermarker.history_end_ms().unwrap_or(0);
+        let mut spans = BTreeMap::from_iter(
+            timing.targets.iter().map(|it| (it.message.as_str(), timing.watermarker.history(&it.message))),
+        );
+        let only = if spans.len() == 1 { spans.pop_first().and_then(|(_, spans)| spans) } else { None };
+        let history = |spans| Pacer::new(timing.rule, 1).following(Some(spans)).resuming((0, 0), history_end_ms);
+        let histories = spans.into_iter().filter_map(|(message, spans)| Some((message, history(spans?)))).collect();
         let mut pacer = Pacer::new(timing.rule, readers.len())
             .reading(Origin::Topic, timing.idle_after)
-            .holding(timing.layout.bytes(), 1)
+            .holding(timing.targets.iter().map(|it| it.layout.bytes()).max().unwrap_or(0), 1)
             .doubting(remembered.doubts.borrow().clone())
-            .following(timing.watermarker.history(&timing.message))
+            .following(only)
             .resuming(resumed.watermarks(), history_end_ms);
         let new_reader = |(at, ((&partition, start), batches)): (usize, ((&u32, &Resume), Batches))| {
             let next = start.offset.unwrap_or(0);
@@ -161,7 +182,7 @@ impl<'a> Paced<'a> {
             }
         };
         let readers = starts.iter().zip(readers).enumerate().map(new_reader).collect();
-        Self { timing, pacer, resumed, readers, probe, ends, has_fresh_rows: false, remembered }
+        Self { timing, pacer, histories, resumed, readers, probe, ends, has_fresh_rows: false, remembered }
     }
 
     /// Returns `Ok` only when the process stops.
@@ -206,7 +227,8 @@ impl<'a> Paced<'a> {
 
     /// Hands a batch of the reader at this index to the pacer.
     async fn buffer(&mut self, feed: &mut Feed<'_>, at: usize, mut batch: Batch) -> Outcome {
-        let (reader, times) = (&mut self.readers[at], self.timing.field.of(&batch.rows));
+        let times = Vec::from_iter((0..batch.rows.len()).map(|row| self.timing.time_ms(&batch, row)));
+        let reader = &mut self.readers[at];
         reader.next = batch.next.get(&reader.partition).copied().unwrap_or(reader.next);
         if let Some(gap) = reader.gap {
             reader.gap = gap.after(times.first().copied(), reader.next)?;
@@ -248,6 +270,7 @@ impl<'a> Paced<'a> {
         };
         let is_settled = |batch: &Batch| self.ends.borrow().has_settled(batch) || is_on(Mutant::BacklogTakenForIdle);
         let steps = self.pacer.plan_settled(env.wall_ms(), stored, is_settled);
+        let steps = if self.histories.is_empty() { steps } else { self.check_history(steps) };
         // A new partition may have earlier rows, which a watermark would make late.
         if self.has_fresh_rows && steps.iter().any(|step| matches!(step, Step::Watermark(_))) {
             self.probe.confirm_partitions(feed.context, self.readers.len()).await?;
@@ -275,6 +298,28 @@ impl<'a> Paced<'a> {
             "`ringfleet producer set-watermark` lets them in, and a restart of the connector takes them for late";
         monitor.set_halt(self.pacer.halt().map(|halt| format!("{halt}; {advice}")));
         Ok(())
+    }
+
+    /// Takes the rows for late that are before the end of the history, and that it cannot have of their message.
+    fn check_history(&mut self, planned: Vec<Step<Batch>>) -> Vec<Step<Batch>> {
+        let (end_ms, mut steps) = (self.timing.watermarker.history_end_ms().unwrap_or(0), Vec::new());
+        for step in planned {
+            let Step::Rows(batch, rows, Fate::Known) = step else {
+                steps.push(step);
+                continue;
+            };
+            for at in rows {
+                let (time_ms, (partition, position)) = (self.timing.time_ms(&batch, at), batch.origins[at]);
+                let history = self.histories.get_mut(self.timing.targets[batch.target(at)].message.as_str());
+                let is_lacking = history.filter(|_| time_ms < end_ms).is_some_and(|history| {
+                    history.push(0, (), vec![time_ms]);
+                    matches!(history.plan(0, |(), _| Stored::default()).first(), Some(Step::Rows(_, _, Fate::Late)))
+                });
+                let is_late = is_lacking && !self.resumed.stored(partition, position, batch.rows.row(at).0).has_row;
+                steps.push(Step::Rows(batch.clone(), at..at + 1, if is_late { Fate::Late } else { Fate::Known }));
+            }
+        }
+        steps
     }
 
     /// Counts the late and wild rows, and writes them to their topic. This must end before any position passes those rows.

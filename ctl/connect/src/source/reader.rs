@@ -8,17 +8,20 @@ use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::{Message, Offset, TopicPartitionList};
+use ringfleet_client::rows::Unsent;
 use ringfleet_env::Instant;
 use ringfleet_records::Rows;
 use tokio::sync::mpsc;
 
 use super::dead_letters::Letter;
-use super::decode::{Decoder, Refusal};
+use super::decode::Refusal;
 use super::position::{self, OFFSET_MAX};
 use super::probe::Probe;
 use super::resume::Resume;
+use super::router::{Router, Taken};
 use crate::failure::{Failure, Outcome};
 use crate::kafka::{Consumer, Settings, native};
+use crate::monitor::FILTERED;
 
 /// A batch ends after so many rows or records, or bytes of values, or when no further record is at hand.
 const BATCH_ROWS: usize = 4096;
@@ -33,6 +36,12 @@ pub(super) struct Batch {
     pub rows: Rows,
     /// The partition and position of each row.
     pub origins: Vec<(u32, u64)>,
+    /// The target of each row, if the source has routes.
+    targets: Vec<u8>,
+    /// The records that each route has taken, up to the last that has any.
+    pub routed: Vec<u64>,
+    /// The partition and position of each record that gives no row and counts as one, in their order.
+    pub unsent: Vec<(u32, u64, Unsent)>,
     /// For the partitions that have moved, the offset after this batch.
     pub next: BTreeMap<u32, i64>,
     /// For those, the highest leader epoch in it.
@@ -44,6 +53,11 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    #[inline]
+    pub(super) fn target(&self, row: usize) -> usize {
+        self.targets.get(row).map_or(0, |target| usize::from(*target))
+    }
+
     fn reach(&mut self, Run { partition, next, epoch }: Run) {
         self.next.insert(partition, next);
         self.epochs.extend(epoch.map(|epoch| (partition, epoch)));
@@ -80,7 +94,7 @@ struct Reader {
     settings: Arc<Settings>,
     probe: Arc<Probe>,
     consumer: Consumer,
-    decoder: Decoder,
+    router: Router,
     has_dead_letters: bool,
     resumed: BTreeMap<u32, Resume>,
     /// Where the batches so far end.
@@ -88,21 +102,21 @@ struct Reader {
     markers_passed: Instant,
 }
 
-/// Reads with a thread for each decoder, into one queue or one each, until that is dropped. A thread's failure comes after its records before it.
+/// Reads with a thread for each router, into one queue or one each, until that is dropped. A thread's failure comes after its records before it.
 pub(super) fn start(
     (settings, probe): (&Arc<Settings>, &Arc<Probe>),
-    (decoders, queues): (Vec<Decoder>, usize),
+    (routers, queues): (Vec<Router>, usize),
     resumed: &BTreeMap<u32, Resume>,
     has_dead_letters: bool,
 ) -> Outcome<Vec<Batches>> {
-    let (threads, each) = (decoders.len(), QUEUED_BATCHES_MAX.div_ceil(queues));
+    let (threads, each) = (routers.len(), QUEUED_BATCHES_MAX.div_ceil(queues));
     let (queues, batches): (Vec<_>, Vec<_>) = (0..queues).map(|_| mpsc::channel(each)).unzip();
-    for ((number, decoder), queue) in decoders.into_iter().enumerate().zip(queues.iter().cycle()) {
+    for ((number, router), queue) in routers.into_iter().enumerate().zip(queues.iter().cycle()) {
         let resumed = BTreeMap::from_iter(resumed.iter().skip(number).step_by(threads).map(|(at, it)| (*at, *it)));
         let next = resumed.iter().filter_map(|(partition, it)| Some((*partition, it.offset?))).collect();
         let (consumer, markers_passed, queue) = (settings.reader(threads)?, settings.env.now(), queue.clone());
         let (settings, probe) = (settings.clone(), probe.clone());
-        let mut reader = Reader { settings, probe, consumer, decoder, has_dead_letters, resumed, next, markers_passed };
+        let mut reader = Reader { settings, probe, consumer, router, has_dead_letters, resumed, next, markers_passed };
         let read = move || {
             let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| reader.run(&queue)));
             let crashed = |_| Err(Failure::exit("a thread that reads Kafka has crashed").into());
@@ -201,7 +215,7 @@ impl Reader {
                     format!("offset {offset} of partition {partition} was written after the set had read past it");
                 return Err(Stop::Diverged { cause, offsets: BTreeMap::new() });
             }
-            add(&mut self.decoder, self.has_dead_letters, &record, batch)?;
+            add(&mut self.router, self.has_dead_letters, &record, batch)?;
             *run = Some(Run { partition, next: offset + 1, epoch });
         }
         Ok(())
@@ -226,7 +240,7 @@ impl Reader {
     }
 }
 
-fn add(decoder: &mut Decoder, has_dead_letters: bool, record: &BorrowedMessage<'_>, batch: &mut Batch) -> Outcome {
+fn add(router: &mut Router, has_dead_letters: bool, record: &BorrowedMessage<'_>, batch: &mut Batch) -> Outcome {
     let (partition, offset) = (record.partition() as u32, record.offset());
     let fatal = |cause: &str| {
         Failure::fatal(
@@ -238,18 +252,30 @@ fn add(decoder: &mut Decoder, has_dead_letters: bool, record: &BorrowedMessage<'
         return Err(fatal(&format!("offsets above {OFFSET_MAX} are not supported")));
     }
     let first = batch.rows.len();
-    match record.payload().map(|value| decoder.decode(record.key(), value, &mut batch.rows)) {
-        Some(Ok(())) => {
-            batch.origins.extend((0..batch.rows.len() - first).map(|row| (partition, position::of(offset, row))))
-        }
-        Some(Err(Refusal::Stop(failure))) => return Err(failure),
-        Some(Err(Refusal::Bad(error))) if has_dead_letters => {
-            batch.letters.push(Letter { partition, offset, error, record: Some(record.detach()) });
-        }
-        Some(Err(Refusal::Bad(error))) => {
+    let taken = router.take(record, |name| native::last_header(record, name), &mut batch.rows);
+    batch.origins.extend((0..batch.rows.len() - first).map(|row| (partition, position::of(offset, row))));
+    let mut bury = |error: String, cause| {
+        if !has_dead_letters {
             return Err(fatal(&format!("{error} (set dead_letter_topic to go on past such records)")));
         }
-        None => batch.tombstones += 1,
+        batch.letters.push(Letter { partition, offset, error, record: Some(record.detach()) });
+        batch.unsent.push((partition, position::of(offset, 0), Unsent::Diverted(cause)));
+        Ok(())
+    };
+    match taken {
+        Ok(Taken::Rows) => {}
+        Ok(Taken::Skipped) => batch.tombstones += 1,
+        Ok(Taken::Routed(route, target)) => {
+            batch.routed.resize(batch.routed.len().max(route + 1), 0);
+            batch.routed[route] += 1;
+            match target {
+                Some(target) => batch.targets.resize(batch.rows.len(), target),
+                None => batch.unsent.push((partition, position::of(offset, 0), Unsent::Dropped(FILTERED))),
+            }
+        }
+        Err(Refusal::Stop(failure)) => return Err(failure),
+        Err(Refusal::Bad(error)) => bury(error, "unreadable")?,
+        Err(Refusal::NoRoute(error)) => bury(error, "no_route")?,
     }
     batch.records += 1;
     batch.bytes += record.payload_len();

@@ -28,12 +28,11 @@ pub(super) async fn check_untimed(context: &Context<'_>, spec: &Source, producer
     }
     let producers = producers(context, spec).await?;
     let is_followed = producers.iter().any(|it| it.owns_watermark && it.name != WARM_PRODUCER);
-    if is_followed || !producers.iter().any(|it| it.has_warmed_with(&spec.message)) {
-        return Ok(());
-    }
+    let is_warmed = |message: &&str| producers.iter().any(|it| it.has_warmed_with(message));
+    let Some(message) = spec.messages().into_iter().find(is_warmed).filter(|_| !is_followed) else { return Ok(()) };
     Err(refusal(format!(
-        "`warm` has given set {} messages {}, which the topic may repeat; set `event_time` to skip those, or `accept: {OVERLAP}`",
-        spec.set, spec.message
+        "`warm` has given set {} messages {message}, which the topic may repeat; set `event_time` to skip those, or `accept: {OVERLAP}`",
+        spec.set
     )))
 }
 

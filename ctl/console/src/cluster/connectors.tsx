@@ -34,6 +34,11 @@ const EVENT_TIME: Column<Connector>[] = [
   figure("Late rows", (it) => it.late),
 ];
 
+const ROUTES: Column<Connector>[] = [
+  figure("Filtered", (it) => it.counts && (it.counts.dropped.filtered ?? 0)),
+  figure("No route", (it) => it.counts && (it.counts.diverted.no_route ?? 0)),
+];
+
 const AT_LEAST_ONCE: Column<Connector>[] = [
   { title: "Sends", value: (it) => (it.live ? (it.live.is_live ? "live" : "at checkpoints") : "–") },
   figure("Sent live", (it) => it.live?.sent_live),
@@ -43,7 +48,8 @@ const AT_LEAST_ONCE: Column<Connector>[] = [
 
 function columnsOf(connectors: Connector[]): Column<Connector>[] {
   const eventTime = connectors.some((it) => it.watermark_ms !== null) ? EVENT_TIME : [];
-  return [...COLUMNS, ...eventTime, ...(connectors.some((it) => it.live) ? AT_LEAST_ONCE : [])];
+  const routes = connectors.some((it) => it.counts?.dropped.filtered ?? it.counts?.diverted.no_route) ? ROUTES : [];
+  return [...COLUMNS, ...routes, ...eventTime, ...(connectors.some((it) => it.live) ? AT_LEAST_ONCE : [])];
 }
 
 export function ConnectorsPage(): VNode {

@@ -152,6 +152,8 @@ export interface Connector {
   watermark_lag_ms: number | bigint | null;
   late: number;
   age_ms: number;
+  /** The rows of a source that were not handled, by cause. */
+  counts?: Record<"diverted" | "dropped", Record<string, number | undefined>>;
   /** Of a sink that delivers at least once. */
   live?: { is_live: boolean; sent_live: number; sent_durable: number; undone: number };
 }

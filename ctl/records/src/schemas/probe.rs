@@ -7,8 +7,8 @@ mod tests;
 use super::{Converted, Embedded};
 use crate::cell::Cell;
 use crate::error::Error;
-use crate::record::parse_object;
 use crate::read::{Column, JsonObject};
+use crate::record::parse_object;
 use crate::rows::Row;
 use crate::scan::Scanner;
 

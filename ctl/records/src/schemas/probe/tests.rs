@@ -40,7 +40,8 @@ fn debeziums_envelope_shows_the_same_in_avro_and_json() {
 
 #[test]
 fn an_avro_union_has_the_name_and_the_fields_of_its_branch() {
-    let record = |name: &str, field: &str| json!({"type": "record", "name": name, "fields": [{"name": field, "type": "int"}]});
+    let record =
+        |name: &str, field: &str| json!({"type": "record", "name": name, "fields": [{"name": field, "type": "int"}]});
     let union = json!(["null", record("a.Paid", "cents"), record("b.Closed", "code")]).to_string();
     let schema = Schema::parse(Language::Avro, &union, &[]).unwrap();
     for (record, name, cents) in [

@@ -1,0 +1,131 @@
+use rdkafka::Timestamp;
+use rdkafka::message::OwnedMessage;
+use ringfleet_proto::control::{FieldReport, Scalar};
+use ringfleet_records::{KeyForm, Layout};
+
+use super::*;
+
+const STAMP_MS: i64 = 1_767_225_600_123;
+
+/// A message has one `u64`, whose name is the message's in lower case. `Gone` has none.
+fn router(fields: &str) -> Outcome<Router> {
+    let text = format!("{{kafka: {{brokers: 'a:1', protocol: tls, topic: t}}, set: s, {fields}}}");
+    let spec = ringfleet_config::yaml::single("f", &text).unwrap().unwrap();
+    let handled = |name: &str| {
+        let field = FieldReport { name: name.to_lowercase(), scalar: Scalar::U64, count: 0, offset_bytes: 0 };
+        Ok((0, if name == "Gone" { Layout::of_fields(&[], 0) } else { Layout::of_fields(&[field], 8) }))
+    };
+    let keys = Keys::new(KeyForm::Auto, "t");
+    Router::new(&spec, &Target::all(&spec, handled)?, &keys, &tokio::sync::mpsc::unbounded_channel().0)
+}
+
+/// `ROUTE: KEY VALUE`, or the refusal. An empty key or value stands for none, and `kind` is the only header.
+fn take(router: &mut Router, key: &str, value: &str, kind: Option<&[u8]>) -> String {
+    let [key, value] = [key, value].map(|it| (!it.is_empty()).then(|| it.as_bytes().to_vec()));
+    let record = OwnedMessage::new(value, key, String::new(), Timestamp::CreateTime(STAMP_MS), 0, 0, None);
+    let mut rows = Rows::new();
+    let taken = router.take(&record, |name| kind.filter(|_| name == c"ce_type"), &mut rows);
+    assert_eq!(rows.len(), usize::from(matches!(taken, Ok(Taken::Routed(_, Some(_))))));
+    match taken {
+        Ok(Taken::Routed(at, None)) => format!("{at}: dropped"),
+        Ok(Taken::Routed(at, Some(_))) => {
+            let (key, payload) = rows.row(0);
+            format!("{at}: {key} {}", payload.try_into().map_or(0, u64::from_le_bytes))
+        }
+        other => format!("{other:?}"),
+    }
+}
+
+fn check(fields: &str, cases: &[(&str, &str, &str)]) {
+    let mut router = router(fields).unwrap();
+    for (key, value, expected) in cases {
+        let taken = take(&mut router, key, value, None);
+        assert!(taken == *expected || taken.starts_with("Err") && taken.contains(expected), "{value}: {taken}");
+    }
+}
+
+#[test]
+fn a_field_of_any_plain_type_chooses_the_first_route_that_fits() {
+    let routes = "routes: [
+        {when: [{field: meta.kind, is: [1, paid]}, {field: test, is: true}], drop: true},
+        {when: {field: meta.kind, is: [1, paid]}, message: Cents, key: {field: payer}},
+        {when: {field: meta.kind, is: '1.10'}, message: Gone},
+        {when: {has: refund}, message: Cents, within: refund},
+        {when: {field: meta.kind, is: [null]}, drop: true}]";
+    check(
+        routes,
+        &[
+            ("7", r#"{"meta": {"kind": 1}, "payer": 3, "cents": 5}"#, "1: 3 5"),
+            ("", r#"{"meta": {"kind": "p\u0061id"}, "te\u0073t": false, "payer": 3, "cents": 5}"#, "1: 3 5"),
+            ("", r#"{"meta": {"kind": "1"}, "test": true}"#, "0: dropped"),
+            ("7", r#"{"meta": {"kind": 1.10}}"#, "2: 7 0"),
+            ("7", r#"{"refund": {"cents": 4}, "cents": 5}"#, "3: 7 4"),
+            ("7", r#"{"meta": {"kind": null}, "refund": null}"#, "4: dropped"),
+            ("7", "{}", "4: dropped"),
+            (
+                "7",
+                r#"{"meta": {"kind": "Paid"}}"#,
+                "no route takes the record: `meta.kind` is `Paid`, `refund` is null",
+            ),
+            ("7", r#"{"meta": {"kind": [1]}}"#, "NoRoute"),
+            ("7", r#"{"meta": {"kind": 1}, "payer": 3}"#, "Bad(\"routes[1]: member `cents`"),
+            ("7", "[]", "not a JSON object"),
+            ("7", "", "it is a tombstone"),
+        ],
+    );
+}
+
+#[test]
+fn a_header_routes_a_record_without_reading_its_value_also_if_it_has_none() {
+    let routes = "routes: [{when: {header: ce_type, is: closed}, message: At_s, timestamp: at_s},
+        {when: {header: ce_type, is: [null]}, drop: true}]";
+    let mut router = router(routes).unwrap();
+    assert_eq!(take(&mut router, "7", "", Some(b"closed")), "0: 7 1767225600");
+    assert_eq!(take(&mut router, "7", r#"{"at_s": 1}"#, Some(b"closed")), "0: 7 1767225600");
+    assert_eq!(take(&mut router, "7", "no JSON", None), "1: dropped");
+    assert!(take(&mut router, "7", "{}", Some(b"\xff")).contains("header `ce_type` is `\u{fffd}`"));
+}
+
+#[test]
+fn defaults_hide_neither_a_tombstone_nor_a_missing_record() {
+    let routes = "routes: [{message: Cents, within: after, defaults: {cents: 9}}]";
+    let cases = [
+        ("7", r#"{"after": {}}"#, "0: 7 9"),
+        ("7", r#"{"after": null}"#, "the record has no `after`"),
+        ("7", "", "it is a tombstone"),
+    ];
+    check(routes, &cases);
+    check("routes: [{when: {has: a}, message: Gone}, {drop: true}]", &[("7", "", "1: dropped")]);
+    let refused = router("routes: [{when: {tombstone: true}, message: Cents}]").err().unwrap();
+    assert!(refused.to_string().contains("routes[0].message: a tombstone has no value for `cents`"), "{refused}");
+}
+
+#[test]
+fn debeziums_records_are_routed_with_and_without_their_schema() {
+    let read = |name: &str| {
+        std::fs::read_to_string(format!("{}/../records/fixtures/debezium/{name}.json", env!("CARGO_MANIFEST_DIR")))
+    };
+    let (key, snapshot) = (read("key").unwrap(), read("adaptive").unwrap());
+    let bare = serde_json::from_str::<serde_json::Value>(&snapshot).unwrap()["payload"].to_string();
+    let routes = "key: {record: json}, routes: [
+        {when: {field: op, is: [c, u, r]}, message: Day, within: after},
+        {when: {field: op, is: d}, message: Ts_ms, within: source, key: {field: before.id}},
+        {when: {tombstone: true}, message: At_ms, timestamp: at_ms},
+        {when: {schema: Heartbeat}, drop: true},
+        {when: {field: __deleted, is: true}, message: Gone}]";
+    let heartbeat = r#"{"schema": {"name": "io.debezium.connector.common.Heartbeat"}, "payload": {"ts_ms": 1}}"#;
+    check(
+        routes,
+        &[
+            (&key, &snapshot, "0: 7 20455"),
+            (r#"{"id": 8}"#, &bare, "0: 8 20455"),
+            ("", r#"{"before": {"id": 8}, "after": null, "source": {"ts_ms": 5}, "op": "d"}"#, "1: 8 5"),
+            (&key, "", "2: 7 1767225600123"),
+            (r#"{"serverName": "shop"}"#, heartbeat, "3: dropped"),
+            ("9", r#"{"deleted": false, "__deleted": "true"}"#, "4: 9 0"),
+            ("9", r#"{"deleted": true, "__deleted": "false"}"#, "NoRoute"),
+            ("", r#"{"before": null, "after": null, "op": "t"}"#, "`op` is `t`"),
+            ("", "", "the record has no key"),
+        ],
+    );
+}
