@@ -194,7 +194,7 @@ def set_name(target: str | type) -> str:
 class ReplyTo:
     """The address of a sender that waits for a reply. Keep it in the state, or pass it on in a message.
 
-    Args:
+    Attributes:
         key: The sender's key.
         set: The number of its set.
 
@@ -209,7 +209,7 @@ class ReplyTo:
 class Watermark:
     """What a source with event time broadcasts.
 
-    Args:
+    Attributes:
         time_ms: The source has sent every row before this Unix time.
 
     See the example of [`Alarm`][ringfleet.Alarm].

@@ -49,7 +49,22 @@ _NESTED_TOO_DEEPLY = "nested too deeply"
 
 
 def build(cls: type) -> bytes:
-    """Compiles an actor class to the contents of a package's file. Raises CompileError."""
+    """Compiles an actor class, as `deploy` does. `python -m ringfleet build FILE` writes the packages of a module.
+
+    Args:
+        cls: A class with `@rf.actor`. The source of all that it uses must be in a file or a notebook cell.
+
+    Returns:
+        The contents of a package's file, which include that source.
+
+    Raises:
+        CompileError: The class is outside the subset.
+
+    Examples:
+        >>> package = rf.build(Card)
+        >>> type(package)
+        <class 'bytes'>
+    """
     actor_declaration(cls)
     try:
         with _deep_recursion():
