@@ -1,4 +1,4 @@
-//! Turns the Rust examples of the manual's pages about handlers into modules, and lists their actor types.
+//! Turns the Rust examples of the manual's pages about handlers, and of `subset.md`, into modules, and lists their actor types.
 
 use std::fmt::Write;
 
@@ -7,8 +7,8 @@ const PAGES: [&str; 5] = ["language", "types", "patterns", "hot-keys", "tables"]
 /// The source of a module for each example, and of a function `types`.
 pub fn examples() -> String {
     let (mut modules, mut types) = (String::new(), String::new());
-    for page in PAGES {
-        let path = format!("../../docs/develop/{page}.md");
+    let pages = PAGES.map(|page| (page, format!("../../docs/develop/{page}.md")));
+    for (page, path) in pages.into_iter().chain([("subset", "subset.md".to_owned())]) {
         println!("cargo::rerun-if-changed={path}");
         let text = std::fs::read_to_string(&path).expect("the manual has this page");
         let page = page.replace('-', "_");
