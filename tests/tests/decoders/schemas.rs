@@ -4,7 +4,7 @@ use std::io::Cursor;
 
 use ringfleet_proto::control::{FieldReport, Scalar};
 use ringfleet_records::read::{Column, Input, Options, Reader};
-use ringfleet_records::schemas::{Language, Schema, json_key};
+use ringfleet_records::schemas::{JsonProbe, Language, Schema, Sought, json_key};
 use ringfleet_records::{Encoder, Error, JsonEncoder, KeyForm, Keys, Layout, Rows};
 
 use crate::{feed, fuzz};
@@ -97,6 +97,10 @@ fn order_encoder() -> Encoder {
     encoder
 }
 
+fn sought() -> [Sought; 3] {
+    [Sought::SchemaName, Sought::Column("after".into()), Sought::Column("source.table".into())]
+}
+
 const MODES: [&str; 3] = ["adaptive", "isostring", "structured"];
 
 #[test]
@@ -104,7 +108,11 @@ fn avro_schemas() {
     let [seeds, records] = ["avsc", "avro.bin"].map(|end| MODES.map(|mode| fixture(&format!("debezium/{mode}.{end}"))));
     let encoder = order_encoder();
     let read = |text: &[u8]| -> Result<usize, Error> {
-        let decoder = Schema::parse(Language::Avro, &String::from_utf8_lossy(text), &[])?.decoder(&[], &encoder)?;
+        let schema = Schema::parse(Language::Avro, &String::from_utf8_lossy(text), &[])?;
+        for sought in sought() {
+            _ = schema.probe(&[], &sought).and_then(|probe| probe.find(&records[0]));
+        }
+        let decoder = schema.decoder(&[], &encoder)?;
         Ok(records.iter().filter(|record| decoder.decode(&encoder, record, &mut Rows::new()).is_ok()).count())
     };
     assert!(seeds.iter().all(|seed| read(seed) == Ok(1)));
@@ -118,6 +126,9 @@ fn json_of_connect() {
         let (text, mut rows) = (String::from_utf8_lossy(bytes), Rows::new());
         let outcome = JsonEncoder::new(encoder.clone()).encode(&text, &mut rows);
         assert_eq!(rows.len(), usize::from(outcome.is_ok()));
+        for sought in sought() {
+            _ = JsonProbe::new(&sought).find(&text);
+        }
         outcome.is_ok() || json_key(&Keys::new(KeyForm::Auto, "t"), &text).is_ok()
     };
     seeds.push(fixture("debezium/key.json"));

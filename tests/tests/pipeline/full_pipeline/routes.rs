@@ -10,7 +10,7 @@ use rdkafka::producer::BaseRecord;
 use ringfleet::local::Kind;
 use ringfleet_client::ProducerInfo;
 use ringfleet_client::event_time::{Coverage, WARM_PRODUCER};
-use ringfleet_tests::cluster::PATIENCE;
+use ringfleet_tests::cluster::{PATIENCE, short_lease};
 use serde_json::{Value, json};
 
 use super::source::counters;
@@ -88,7 +88,8 @@ fn apply(rig: &Rig, manifest: &str) -> Result<String> {
 #[ignore = "full tier: pipeline"]
 fn the_manuals_source_mirrors_a_table_through_kills_and_stops_at_a_truncation() {
     run(async |env| {
-        let (mut rig, broker) = (counters(&env).await?, Broker::start(&env).await?);
+        let broker = Broker::start(&env).await?;
+        let mut rig = Rig::start(&env, &set("counter", "durability: journal"), short_lease).await?;
         put(&rig, "order-first.rfpk")?;
         apply(&rig, &set("order", "durability: snapshot"))?;
         let page = include_str!("../../../../docs/develop/connectors.md");
