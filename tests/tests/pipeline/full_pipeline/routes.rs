@@ -14,10 +14,10 @@ use ringfleet_tests::cluster::{PATIENCE, short_lease};
 use serde_json::{Value, json};
 
 use super::source::counters;
-use crate::apache::{PASSWORD, USER};
+use crate::apicurio::Apicurio;
 use crate::broker::{Broker, header};
 use crate::orders;
-use crate::python::{Services, serializers};
+use crate::python::serializers;
 use crate::rig::{Process, Rig, manifest, run, set, source};
 
 /// A table whose changes go to a topic as Debezium writes them. It has each row's cents, and the changes since the row was inserted.
@@ -250,7 +250,7 @@ fn the_name_of_a_registrys_schema_or_of_its_branch_chooses_the_route() {
     run(async |env| {
         let (rig, broker) = (counters(&env).await?, Broker::start(&env).await?);
         crate::tls::write(&rig.path(""))?;
-        let (services, topic) = (Services::start(&rig.path(""))?, broker.topic("events", 1).await?);
+        let (registry, topic) = (Apicurio::start(&env, &rig.path("")).await?, broker.topic("events", 1).await?);
         let record = |name, field| json!({"type": "record", "name": name, "fields": [{"name": field, "type": "int"}]});
         let union = json!([record("a.Viewed", "page"), record("a.Tipped", "tip")]);
         for (subject, schema, records) in [
@@ -259,20 +259,19 @@ fn the_name_of_a_registrys_schema_or_of_its_branch_chooses_the_route() {
             ("value", union, vec![vec![0, 8], vec![2, 20]]),
         ] {
             std::fs::write(rig.path("schema"), schema.to_string())?;
-            let id = serializers(&rig.path(""), &format!("register avro {} {topic}-{subject} schema", services.url))?;
+            let id = serializers(&rig.path(""), &format!("register avro {} {topic}-{subject} schema", registry.url))?;
             let prefix = [&[0][..], &id.trim().parse::<u32>()?.to_be_bytes()].concat();
             records.iter().try_for_each(|it| broker.send(&topic, 0, "7", Some(&[&prefix[..], &it[..]].concat())))?;
         }
         broker.flush()?;
         let fields = format!(
-            "kafka: {}, set: counter, format: avro, \
-             schema: {{registry: {{url: '{}', ca: kafka-ca.crt, username: {USER}, password: {{env: PASSWORD}}}}}}, routes: [\
+            "kafka: {}, set: counter, format: avro, schema: {{registry: {{url: '{}'}}}}, routes: [\
              {{when: {{schema: a.Paid}}, message: Add}}, {{when: {{schema: Tipped}}, message: Add, columns: {{amount: tip}}}}, \
              {{when: {{schema: Viewed}}, drop: true}}]",
             broker.spec(&topic),
-            services.url
+            registry.url
         );
-        let status = rig.connect_with(&source("in", &fields), &[("PASSWORD", PASSWORD)])?.caught_up("in", 2).await?;
+        let status = rig.connect(&source("in", &fields))?.caught_up("in", 2).await?;
         ensure!(
             status["counts"]["dropped"] == json!({"filtered": 2}) && rig.counted(&[7]).await? == (11, 2),
             "{status}"
