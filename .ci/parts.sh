@@ -50,6 +50,10 @@ inputs_of() {
 }
 
 full_docs() {
+    python3 -c 'import ensurepip' 2>/dev/null || packages python3-venv
+    python3 -m venv "$target/site-tools"
+    "$target/site-tools/bin/pip" install --quiet --disable-pip-version-check --no-compile -r docs/site/requirements.txt
+    PATH="$target/site-tools/bin:$PATH" docs/site/build.py "$target/site"
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 }
 
