@@ -70,8 +70,11 @@ RF_FN void change_turn(const Params &p, u32 me, u32 tag) {
 RF_SLOW bool take_turn(const Params &p, Shared &s, u32 me, u32 j) {
     const Head h = head_of(s, j);
     const u32 tag = handler_tag(set_of(s, h.to_set)->type_index, h.kind), lanes = __activemask(), first = __ffs(lanes) - 1;
+    // Nothing may branch between the mask and its shuffle. While the first lane loops in change_turn(), the others can run ahead, and
+    // a shuffle that waits for such a part of a warp hangs an H200.
+    const bool has_turn = tag == __shfl_sync(lanes, tag, first);
     if ((threadIdx.x & 31) == first) change_turn(p, me, tag);
-    return tag == __shfl_sync(lanes, tag, first);
+    return has_turn;
 }
 
 // Whether message `j`, which is for the set of the message before, is also for its handler.
