@@ -44,6 +44,8 @@ impl Layout {
     fn put_members(&self, members: Vec<(Cell<'_>, Cell<'_>)>, bytes: &mut [u8]) -> Result<(), MessageError> {
         let mut given = Vec::with_capacity(members.len());
         for (name, value) in members {
+            // Only a dict lacks what is null in an Arrow struct. An optional member keeps its null.
+            let value = if matches!(value, Cell::Absent) { Cell::Null } else { value };
             self.flatten(name.to_name(), value, &mut given);
         }
         for field in &self.fields {

@@ -118,7 +118,12 @@ impl Keys {
             };
         }
         self.check_parts(cells.len())?;
-        let parts = cells.into_iter().enumerate().map(|(at, cell)| self.part(at, cell, None));
+        let named = |at: usize, error: Error| match self.several_columns().get(at) {
+            Some(column) => error.at(format_args!("column `{}`", column.name)),
+            None => error,
+        };
+        let parts =
+            cells.into_iter().enumerate().map(|(at, cell)| self.part(at, cell, None).map_err(|it| named(at, it)));
         let text = join_key(&parts.collect::<Result<Vec<_>, _>>()?);
         Ok(Key::new(self.key_type, self.of_joined(&text)?, Some(text)))
     }
