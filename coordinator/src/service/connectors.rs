@@ -74,7 +74,8 @@ impl Connectors {
             return Err(Failure::refused(RefusalCode::LimitExceeded, message));
         }
         report.reason.iter_mut().chain([&mut report.route]).for_each(|text| *text = clip(text, TEXT_BYTES_MAX));
-        report.message.iter_mut().for_each(|text| *text = clip(text, TEXT_BYTES_MAX));
+        // A clipped list would leave messages unprotected. Without a list, a deployment must keep every handler.
+        report.message.take_if(|names| names.len() > TEXT_BYTES_MAX);
         for causes in report.counts.iter_mut().flat_map(|it| [&mut it.diverted, &mut it.dropped]) {
             let short = std::mem::take(causes).into_iter().filter(|(cause, _)| cause.len() <= NAME_BYTES_MAX);
             causes.extend(short.take(CAUSES_MAX));
@@ -90,7 +91,8 @@ impl Connectors {
         all.find_map(|(tenant, (at_ms, report))| {
             let set = full_name(tenant, &report.end);
             let has_ended = now_ms.saturating_sub(*at_ms) > SILENT_AFTER_MS || ["stopped", "failed"].contains(&report.state.as_str());
-            let message = messages.iter().find(|it| report.message.as_ref().is_none_or(|sent| sent == *it))?;
+            let is_sent = |name: &String| report.message.as_ref().is_none_or(|sent| sent.split(',').any(|it| it == name));
+            let message = messages.iter().find(|it| is_sent(it))?;
             (report.is_source && !has_ended && sets.contains(&set)).then(|| {
                 format!(
                     "the running source `{}` {} `{message}` to set `{set}`, and the new version does not handle that; stop the source \

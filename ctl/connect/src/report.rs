@@ -29,8 +29,7 @@ impl Reporter<'_> {
             let (mut report, (is_source, name)) = (monitor.status().report(), connector.end());
             (report.is_source, report.end) = (is_source, name.to_owned());
             if let Spec::Source(source) = &connector.spec {
-                // A report has room for one. Without it, a deployment must keep every handler.
-                report.message = if let [only] = source.messages()[..] { Some(only.to_owned()) } else { None };
+                report.message = Some(source.messages().join(","));
             }
             if let Some((state, reason)) = end {
                 (report.state, report.reason) = (state.to_owned(), reason.map(str::to_owned));

@@ -19,7 +19,7 @@ wire! {
         pub end: String,
         /// Whether `end` is a set.
         pub is_source: bool,
-        /// The message that a source sends. One of an earlier release does not say.
+        /// The messages that a source sends, separated by commas. A source of an earlier release does not say.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub message: Option<String>,
         /// Both ends, in words.

@@ -149,7 +149,7 @@ fn a_tenants_routes_follow_a_deployment_and_a_restore() {
         rig.act_for(None);
         ensure!(!rig.ctl("connector status")?.contains("set:order"));
         let refused = put(&rig, "order-lasting.rfpk --allow-tenants shop").err().map(|it| it.to_string());
-        ensure!(refused.as_ref().is_some_and(|it| it.contains("source `in` may send `Delete`")), "{refused:?}");
+        ensure!(refused.as_ref().is_some_and(|it| it.contains("source `in` sends `Delete`")), "{refused:?}");
         put(&rig, "order-taxed.rfpk --allow-tenants shop")?;
         process.until("in", |it| it["state"] == "running" && it["retries"].as_u64() > Some(0)).await?;
         rig.act_for(Some("shop"));
