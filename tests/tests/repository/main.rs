@@ -15,3 +15,4 @@ mod repeatable;
 mod stability;
 mod style;
 mod text;
+mod warp_masks;
