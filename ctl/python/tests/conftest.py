@@ -21,8 +21,9 @@ def ctl(*arguments: str, stdin: str = "") -> None:
     subprocess.run([os.environ["RINGFLEET_BINARY"], "--deadline=1m", *arguments], input=stdin.encode(), check=True)
 
 
-@pytest.fixture(scope="session", autouse=True)
+@pytest.fixture(scope="module", autouse=True)
 def dev_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """One for each file, because the files together upload more types than a cluster takes."""
     home = tmp_path_factory.mktemp("cluster")
     os.environ["RINGFLEET_CONFIG"] = str(home / "config.yaml")
     os.environ.pop("RINGFLEET_CONTEXT", None)

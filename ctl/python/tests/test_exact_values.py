@@ -74,13 +74,14 @@ def test_the_result_of_a_query_is_nullable_only_where_it_has_nulls(cluster):
 def test_a_member_takes_only_a_default_that_is_declared_for_it():
     rows = table({"x": 3, "y": None})
     assert echoed("value: Point", rows).to_arrow().to_pylist() == [{"at_ms": 0, "value.x": 3, "value.y": 9}]
-    for declared, given in [
-        ("Point | None = Point(1, 2)", rows),
-        ("rf.Bounded[list[Point], 2]", table([{"x": 3, "y": None}])),
-        ("tuple[Point | None, int] = (None, 1)", table({"tuple_0": {"x": 3, "y": None}, "tuple_1": 1})),
+    for declared, around in [
+        ("Point | None = Point(1, 2)", lambda point: point),
+        ("rf.Bounded[list[Point], 2]", lambda point: [point]),
+        ("tuple[Point | None, int] = (None, 1)", lambda point: {"tuple_0": point, "tuple_1": 1}),
     ]:
-        with pytest.raises(rf.InvalidError, match="`y`: null is not i64"):
-            values(declared, given)
+        assert values(declared, table(around({"x": 3, "y": None}))) == [around({"x": 3, "y": 9})]
+        with pytest.raises(rf.InvalidError, match="`x`: null is not i64"):
+            values(declared, table(around({"x": None, "y": 4})))
 
 
 @pytest.mark.parametrize("is_saved", [False, True])
@@ -109,7 +110,8 @@ def test_an_absent_column_is_named_once_for_all_files(tmp_path):
     pd.DataFrame({"key": 1, "at_ms": [1, 2, 3], "day": [1, 2, 3]}).to_parquet(tmp_path, partition_cols=["day"])
     with pytest.warns(UserWarning, match="the columns are `key`, `at_ms`, and from its folders `day`") as caught:
         echoed("day: int; tip: int = 1; fee: int = 2", tmp_path)
-    assert [str(it.message).split("`")[1] for it in caught] == ["tip", "fee"]
+    assert len(caught) == 1
+    assert "no column `tip`, `fee`" in str(caught[0].message)
 
 
 @pytest.mark.parametrize("declared", ["int", "int = 7"])
