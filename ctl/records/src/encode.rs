@@ -107,7 +107,7 @@ impl Kind {
         cell.is_missing() && !is_value()
     }
 
-    fn is_float(&self) -> bool {
+    pub(crate) fn is_float(&self) -> bool {
         matches!(self, Self::Number(Scalar::F32 | Scalar::F64) | Self::Narrow(_))
     }
 

@@ -235,6 +235,14 @@ impl Encoder {
         self.columns.iter().filter(|column| column.need == Need::Required).map(Column::name)
     }
 
+    /// Those of [`Encoder::required`] that refuse a null too. A float takes it as NaN.
+    pub fn never_null(&self) -> impl Iterator<Item = &str> {
+        let floats = self.layout.fields.iter().map(|field| field.kind.is_float());
+        let floats = [false].into_iter().chain(floats).chain(std::iter::repeat(false));
+        let columns = self.columns.iter().zip(floats);
+        columns.filter(|(column, is_float)| column.need == Need::Required && !is_float).map(|it| it.0.name())
+    }
+
     /// Has a field of time read no column, so that [`Encoder::set_times`] can fill it.
     pub fn reserve_time(&mut self, field: &str) -> Result<(), Error> {
         let at = self.position(field)?;

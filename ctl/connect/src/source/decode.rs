@@ -107,7 +107,7 @@ impl Decoder {
 
     /// Whether it refuses a value that lacks this nested record.
     pub(super) fn needs(&self, outer: &str) -> bool {
-        self.encoder.required().any(|column| column.strip_prefix(outer).is_some_and(|rest| rest.starts_with('.')))
+        self.encoder.never_null().any(|column| column.strip_prefix(outer).is_some_and(|rest| rest.starts_with('.')))
     }
 
     /// Gives the record's timestamp to its rows, which begin at `first`, or else removes them.

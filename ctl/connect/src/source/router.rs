@@ -38,7 +38,7 @@ enum Test {
 struct Choice {
     tests: Vec<Test>,
     target: Option<u8>,
-    /// The finder of `within`, if defaults would hide that a record lacks it.
+    /// The finder of `within`, if defaults or NaNs would hide that a record lacks it.
     within: Option<usize>,
 }
 
@@ -175,8 +175,12 @@ impl Router {
         if let Some(target) = target {
             if let Some(finder) = within.map(|at| &mut self.finders[at]) {
                 let found = value.map(|value| finder.find(value)).transpose()?;
-                if found.is_none_or(|it| *it == Found::Nothing) {
-                    return Err(format!("routes[{at}]: the record has no {}", finder.name()).into());
+                match found {
+                    Some(Found::Other) => {}
+                    Some(Found::Text(_)) => {
+                        return Err(format!("routes[{at}]: {} is not a nested record", finder.name()).into());
+                    }
+                    _ => return Err(format!("routes[{at}]: the record has no {}", finder.name()).into()),
                 }
             }
             let (decoder, first) = (&mut self.decoders[usize::from(target)], rows.len());

@@ -7,12 +7,13 @@ use super::*;
 
 const STAMP_MS: i64 = 1_767_225_600_123;
 
-/// A message has one `u64`, whose name is the message's in lower case. `Gone` has none.
+/// A message has one `u64`, whose name is the message's in lower case. `Gone` has none, and that of `Price` is an `f64`.
 fn router(fields: &str) -> Outcome<Router> {
     let text = format!("{{kafka: {{brokers: 'a:1', protocol: tls, topic: t}}, set: s, {fields}}}");
     let spec = ringfleet_config::yaml::single("f", &text).unwrap().unwrap();
     let handled = |name: &str| {
-        let field = FieldReport { name: name.to_lowercase(), scalar: Scalar::U64, count: 0, offset_bytes: 0 };
+        let scalar = if name == "Price" { Scalar::F64 } else { Scalar::U64 };
+        let field = FieldReport { name: name.to_lowercase(), scalar, count: 0, offset_bytes: 0 };
         Ok((0, if name == "Gone" { Layout::of_fields(&[], 0) } else { Layout::of_fields(&[field], 8) }))
     };
     let keys = Keys::new(KeyForm::Auto, "t");
@@ -92,9 +93,11 @@ fn defaults_hide_neither_a_tombstone_nor_a_missing_record() {
     let cases = [
         ("7", r#"{"after": {}}"#, "0: 7 9"),
         ("7", r#"{"after": null}"#, "the record has no `after`"),
+        ("7", r#"{"after": "{\"cents\": 5}"}"#, "`after` is not a nested record"),
         ("7", "", "it is a tombstone"),
     ];
     check(routes, &cases);
+    check("routes: [{message: Price, within: after}]", &cases[1..]);
     check("routes: [{when: {has: a}, message: Gone}, {drop: true}]", &[("7", "", "1: dropped")]);
     let refused = router("routes: [{when: {tombstone: true}, message: Cents}]").err().unwrap();
     assert!(refused.to_string().contains("routes[0].message: a tombstone has no value for `cents`"), "{refused}");

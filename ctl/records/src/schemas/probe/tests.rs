@@ -56,11 +56,13 @@ fn an_avro_union_has_the_name_and_the_fields_of_its_branch() {
 
 #[test]
 fn a_protobuf_oneof_has_only_its_last_member_even_if_that_is_empty() {
-    let file = "syntax = 'proto3'; package a; message Paid { int32 cents = 1; } message Closed {} enum Kind { NONE = 0; CARD = 1; }
+    let file = "syntax = 'proto3'; package a; message Paid { int32 cents = 1; Kind kind = 2; } message Closed {} enum Kind { NONE = 0; CARD = 1; }
         message Event { oneof it { Paid paid = 1; Closed closed = 2; } Kind kind = 3; }";
     let schema = Schema::parse(Language::Protobuf, file, &[]).unwrap();
     let all = |record: &[u8]| ["paid", "closed", "kind"].map(|name| find(&schema, &[2], &column(name), record));
     assert_eq!(all(&[10, 2, 8, 5, 24, 1]), [Found::Other, Found::Nothing, text("CARD")]);
+    // The enum has no value 7, but no route reads that field.
+    assert_eq!(all(&[10, 2, 16, 7])[0], Found::Other);
     assert_eq!(all(&[10, 0, 18, 0]), [Found::Nothing, Found::Other, text("NONE")]);
     assert_eq!([1, 2].map(|at| find(&schema, &[at], &Sought::SchemaName, &[])), [text("a.Closed"), text("a.Event")]);
 }

@@ -20,6 +20,8 @@ pub(super) enum Symbols {
     Numbers,
     /// The value's own name, unless it means one of these.
     Names(Vec<String>),
+    /// No field takes the value, as in a probe. An enum's value has its own name, and a nested message is only known to be there.
+    Untyped,
 }
 
 impl Symbols {
@@ -35,13 +37,17 @@ impl Symbols {
             Some(layout::Kind::Struct(_) | layout::Kind::Tuple(_) | layout::Kind::Enum { .. }) => {
                 Self::Names(field.map(variants).unwrap_or_default())
             }
-            Some(outer) => Self::of(outer.parts().next()),
-            None => Self::Names(Vec::new()),
+            Some(outer) => outer.parts().next().map_or(Self::Names(Vec::new()), |part| Self::of(Some(part))),
+            None => Self::Untyped,
         }
     }
 
     pub(super) fn cell(&self, of: &EnumDescriptor, number: i32) -> Result<Cell<'static>, Error> {
-        let Self::Names(variants) = self else { return Ok(Cell::Int(number.into())) };
+        let variants = match self {
+            Self::Numbers => return Ok(Cell::Int(number.into())),
+            Self::Names(variants) => &variants[..],
+            Self::Untyped => &[],
+        };
         // The same number may mean something else in the actor's enum.
         let unknown =
             || Error::new(ErrorKind::Value, format_args!("the enum {} has no value {number}", of.full_name()));
@@ -133,6 +139,9 @@ fn whole(message: &DynamicMessage, symbols: &Symbols) -> Result<Cell<'static>, E
         (Some(Known::Wrapper), [_]) => leaf(message, &fields, symbols)?,
         // A list of lists needs such a message around each inner list.
         (_, [only]) if only.is_list() || is_optional(&descriptor) => leaf(message, &fields, symbols)?,
+        _ if matches!(symbols, Symbols::Untyped) && !is_structured_time(&descriptor) => {
+            Cell::Nested(Cow::Owned(Map::new().into()))
+        }
         _ => {
             let symbols = if let Symbols::Numbers = symbols { &Symbols::Names(Vec::new()) } else { symbols };
             let member = |field: &[FieldDescriptor]| {
