@@ -425,7 +425,8 @@ fn full_emulator_linked_kernels_conform() {
     let [cache, log] = [node.0.clone(), node.0.join("log")].map(|path| path.display().to_string());
     for mut run in runs {
         let _ = fs::remove_file(&log);
-        let variables = [node.1.variable(), ("TMPDIR", &cache), ("RINGFLEET_EMULATED_LOG", &log)];
+        let variables =
+            [node.1.variable(), ("TMPDIR", &cache), ("RINGFLEET_EMULATED_LOG", &log), (emulated::STAYS_LINKED, "1")];
         run.variables.extend(variables.map(|(name, value)| (name.into(), value.into())));
         assert_eq!(run.try_run(), Ok(()), "{}", run.command());
         let links = node.read("log").lines().filter(|line| *line == "link").count();

@@ -26,6 +26,8 @@ const DEFAULT_SEED: &str = "1";
 pub const CHECKED: (&str, &str) = ("RINGFLEET_EMULATED_BUILD", "checked");
 /// Makes the GPUs T4s, with the oldest driver that is supported.
 pub const T4: [(&str, &str); 2] = [("RINGFLEET_EMULATED_MODEL", "t4"), ("RINGFLEET_EMULATED_DRIVER", "12000")];
+/// Is set in a run whose GPUs never get an optimised kernel.
+pub const STAYS_LINKED: &str = "RINGFLEET_EMULATED_STAYS_LINKED";
 /// Names a file to which each [`Run`] is appended in place of running.
 const PLAN: &str = "RINGFLEET_EMULATED_PLAN";
 

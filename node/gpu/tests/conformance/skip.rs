@@ -141,6 +141,9 @@ fn uploaded(set: SetId, package: &[u8], code: Arc<Loaded>) -> Rig {
 }
 
 fn await_optimised(rig: &mut Rig) {
+    if std::env::var_os(emulated::STAYS_LINKED).is_some() {
+        return;
+    }
     let is_final = |rig: &mut Rig| {
         rig.device.total();
         !rig.device.code_changes().hurried
