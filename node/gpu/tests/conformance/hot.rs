@@ -249,9 +249,17 @@ fn compare(restart: RestartMode, act: impl Fn(u64, u64) -> Option<(u32, u32)>) -
                 set.tell(key, &act)
             }
         };
-        let outcome = outcome(&mut rig, set, &(0..MESSAGES).flat_map(message).collect::<Vec<_>>());
-        assert!(rig.device.total().spilled > 0, "no ring was full");
-        outcome
+        let slots = Vec::from_iter((0..MESSAGES).flat_map(message));
+        // A host that keeps up with the device would never let the egress fill.
+        let mut rest = &slots[..];
+        rig.drains = false;
+        rig.until("a full ring", |rig| {
+            let taken = rig.device.push_ingress(rest);
+            (rest, rig.pushed) = (&rest[taken..], rig.pushed + taken as u64);
+            rig.device.total().spilled > 0
+        });
+        rig.drains = true;
+        outcome(&mut rig, set, rest)
     });
     let first = outcomes.next().expect("a CPU device");
     for other in outcomes {
