@@ -172,5 +172,7 @@ PAST_A_LIMIT = {
 
 @pytest.mark.parametrize("name", PAST_A_LIMIT)
 def test_source_past_a_limit_is_refused_after_little_work(name, bounded):
+    if name == "comprehensions" and sys.version_info >= (3, 12):
+        pytest.skip("CPython inlines comprehensions, and itself refuses so many nested blocks")
     with pytest.raises(rf.CompileError, match="; (write|put|use|return|call|make) "):
         bounded(PAST_A_LIMIT[name]())
