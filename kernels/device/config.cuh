@@ -49,6 +49,10 @@ static constexpr u32 MAX_SENDS = RF_MAX_SENDS;         // of any type that this 
 #define TIMER_SENDS ((u32)RF_TIMER_SENDS)
 #endif
 static constexpr bool LONG_MESSAGES = RF_LONG_MESSAGES; // some type of this build has messages of several slots
+#ifndef RF_SAFE_MODE
+#define RF_SAFE_MODE 0
+#endif
+static constexpr bool SAFE_MODE = RF_SAFE_MODE; // the build has no optional paths (node/cuda/src/safe_mode.rs)
 #ifndef RF_BULK
 #define RF_BULK 0
 #endif

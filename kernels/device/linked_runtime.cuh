@@ -34,6 +34,7 @@ struct LinkedSeat {
 
 template <> struct Held<AnyType> {
     static constexpr bool IS_WIDE = false, IS_IN_PLACE = true;
+    static constexpr u32 SAVED_WORDS = 0; // the seat has the copy
     struct State {};
 
     RF_FN static u32 state_bytes(LinkedSeat *seat) { return seat->type.state_bytes; }

@@ -3,6 +3,8 @@
 // A worker writes its egress to a ring in device memory. Before it publishes a tail, it exports the new slots to the same positions of the
 // ring in host memory: as they are, or as a bundle (node/runs/src/bundle.rs) that takes their positions and leaves most of their bytes
 // unwritten. So credit, acknowledgements, flushes and the lease work on positions as they do for any other ring.
+//
+// A row of a bundle is a slot. The slots of a long message have one destination, so the sort keeps them adjacent.
 #pragma once
 #include "rounds.cuh"
 
@@ -11,6 +13,8 @@ constexpr u32 power_of_two_at_most(u32 limit) { return limit < 2 ? 1 : 2 * power
 // The sort's keys lie in the stage, and its notes in `record`. Both are free between batches.
 static constexpr u32 PACK_MAX = power_of_two_at_most(BATCH * 8 < 4096 ? BATCH * 8 : 4096);
 static constexpr u32 PACK_MIN = 32;
+static_assert(PACK_MIN > RINGFLEET_MESSAGE_SLOTS_MAX, "cut_between_messages() leaves something");
+static constexpr bool PACKS_LONG = LONG_MESSAGES && !SAFE_MODE;
 static constexpr u32 HEADER_WORDS = 8, SLOT_WORDS = 16;
 // Behind the bits in which the envelopes differ from the first, for each word of the header:
 static constexpr u32 NOTE_LONGEST = HEADER_WORDS, NOTE_UNFIT = 9, NOTE_RUNS = 10, NOTE_LISTED = 11, NOTES = 12;
@@ -30,10 +34,20 @@ RF_FN void copy_egress(const Params &p, u32 me, u32 from, u32 count, u32 threads
     }
 }
 
-// The class and id of a slot's destination, as `Destination::of` gives them; 0 unless it is an ordinary message of one slot.
-RF_FN u64 destination_of(const Params &p, const Shared &s, u64 to_key, u32 to_set, u32 bits) {
+RF_FN u32 bits_of_slot(const uint4 *slots, u32 i) { return __ldcg(reinterpret_cast<const u32 *>(slots) + i * SLOT_WORDS + HEADER_WORDS - 1) >> 16; }
+
+// Whether slot `i` of `count` may be in a bundle: it belongs to an ordinary message that lies whole among them, and is no bulk message.
+RF_FN bool may_pack(const uint4 *slots, u32 i, u32 count, u32 bits) {
     constexpr u32 FLAGS = RINGFLEET_FLAG_ASK | RINGFLEET_FLAG_REPLY | RINGFLEET_FLAG_TRACE;
-    if ((bits & ~(FLAGS << RINGFLEET_FLAGS_SHIFT)) > RINGFLEET_PAYLOAD_BYTES_MAX) return 0;
+    const u32 rest = bits & ~(FLAGS << RINGFLEET_FLAGS_SHIFT);
+    if (!PACKS_LONG) return rest <= RINGFLEET_PAYLOAD_BYTES_MAX;
+    const u32 following = following_slots(bits), owed = i == 0 ? 0 : following_slots(bits_of_slot(slots, i - 1));
+    if (rest >> RINGFLEET_FLAGS_SHIFT != 0 || i + following >= count) return false;
+    return is_continuation(bits) ? owed == following + 1 : owed == 0 && (bits & RINGFLEET_LEN_MASK) <= RINGFLEET_PAYLOAD_BYTES_MAX;
+}
+
+// The class and id of a slot's destination, as `Destination::of` gives them; 0 if it has none.
+RF_FN u64 destination_of(const Params &p, const Shared &s, u64 to_key, u32 to_set, u32 bits) {
     if (to_set == RINGFLEET_SET_CLIENT) {
         const bool is_reply = (bits >> RINGFLEET_FLAGS_SHIFT & RINGFLEET_FLAG_REPLY) != 0;
         if (is_reply != (to_key >> 32 != 0)) return 0;
@@ -54,7 +68,7 @@ RF_FN void survey_egress(const Params &p, Shared &s, const uint4 *slots, u32 cou
         keys[i] = ~0ull;
         if (i >= count) continue;
         const uint4 a = __ldcg(slots + i * 4), b = __ldcg(slots + i * 4 + 1);
-        const u64 destination = destination_of(p, s, pack64(a.x, a.y), b.z & 0xffff, b.w >> 16);
+        const u64 destination = may_pack(slots, i, count, b.w >> 16) ? destination_of(p, s, pack64(a.x, a.y), b.z & 0xffff, b.w >> 16) : 0;
         if (destination == 0) s.record[NOTE_UNFIT] = 1;
         keys[i] = destination << 16 | i;
         differs[0] |= a.x ^ a0.x, differs[1] |= a.y ^ a0.y, differs[2] |= a.z ^ a0.z, differs[3] |= a.w ^ a0.w;
@@ -65,6 +79,8 @@ RF_FN void survey_egress(const Params &p, Shared &s, const uint4 *slots, u32 cou
 #pragma unroll
     for (u32 word = 0; word < HEADER_WORDS; word++)
         if (differs[word] != 0) s.record[word] = 1;
+    // A continuation's length field exceeds every length, and the slot before it is full.
+    if (PACKS_LONG) longest = min(longest, RINGFLEET_PAYLOAD_BYTES_MAX);
     if (longest > load_block(&s.record[NOTE_LONGEST])) atomicMax(&s.record[NOTE_LONGEST], longest);
 }
 
@@ -154,6 +170,20 @@ RF_SLOW bool pack_egress(const Params &p, Shared &s, u32 me, u32 from, u32 count
     return true;
 }
 
+// The ring's end, its credit and PACK_MAX may each cut a long message. Returns how many of `count` slots, at least PACK_MIN, to export
+// together, so that the parts of that message keep no others from being packed. All threads read the same slots, and get the same number.
+RF_FN u32 cut_between_messages(const Params &p, u32 me, u32 from, u32 count) {
+    const uint4 *slots = reinterpret_cast<const uint4 *>(p.staged_egress + egress_offset(me, from));
+    const u32 first = bits_of_slot(slots, 0), last = bits_of_slot(slots, count - 1);
+    // With the most that the field can say, the slot is far inside a bulk message.
+    if (is_continuation(first)) return following_slots(first) == RINGFLEET_SLOTS_MASK ? count : following_slots(first) + 1;
+    if (following_slots(last) == 0) return count;
+#pragma unroll 1
+    for (u32 back = 1; back < RINGFLEET_MESSAGE_SLOTS_MAX; back++)
+        if (!is_continuation(bits_of_slot(slots, count - back))) return count - back;
+    return count;
+}
+
 // Uniform over the block, behind a barrier and before the fence that publishes the egress.
 RF_SLOW void export_egress(const Params &p, Shared &s, u32 me) {
     const u32 begin = s.out_exported, end = egress_end(s);
@@ -162,6 +192,7 @@ RF_SLOW void export_egress(const Params &p, Shared &s, u32 me) {
 #pragma unroll 1
     for (u32 from = begin, count = 0; from != end; from += count) {
         count = min(min(end - from, PACK_MAX), EGRESS_SLOTS - (from & (EGRESS_SLOTS - 1)));
+        if (PACKS_LONG && sorts && count >= PACK_MIN) count = cut_between_messages(p, me, from, count);
         if (!sorts || count < PACK_MIN || !pack_egress(p, s, me, from, count)) copy_egress(p, me, from, count, THREADS);
     }
     if (threadIdx.x == 0 && begin != end) {

@@ -170,9 +170,13 @@ RF_FN void load_rest(const Shared &s, u32 j, u32 slots, u64 *rest) {
     }
 }
 
-// What a thread has of an actor's state in its registers. A wide actor's stays in `record`, as do all in a linked kernel.
-template <class A, class Context = typename A::Context> struct Held {
+// A larger state would be copied to the stack, and a handler seldom touches all of it.
+static constexpr u32 HELD_BYTES_MAX = 128;
+
+// What a thread has of an actor's state in its registers. A large state stays in `record`, as do a wide actor's and all in a linked kernel.
+template <class A, class Context = typename A::Context, bool IS_LARGE = (!SAFE_MODE && sizeof(typename A::State) > HELD_BYTES_MAX)> struct Held {
     static constexpr bool IS_WIDE = false, IS_IN_PLACE = false;
+    static constexpr u32 SAVED_WORDS = 0; // of the state, that run_actor() saves in a set that skips
     typedef typename A::State State;
 
     RF_FN static u32 state_bytes(Seat *) { return sizeof(State); }
@@ -181,9 +185,22 @@ template <class A, class Context = typename A::Context> struct Held {
     RF_FN static void undo(uint4 *, Seat *) {} // the handler has changed only registers
     RF_FN static u32 handle(State &state, uint4 *, u32, const Envelope &m, Context &ctx, Seat *) { return A::handle(state, m, ctx); }
 };
+template <class A, u32 MAX, u32 SLOTS> struct Held<A, Ctx<MAX, SLOTS>, true> {
+    static constexpr bool IS_WIDE = false, IS_IN_PLACE = true;
+    static constexpr u32 SAVED_WORDS = sizeof(typename A::State) / 16;
+    struct State {};
+
+    RF_FN static u32 state_bytes(Seat *) { return sizeof(typename A::State); }
+    RF_FN static bool is_too_long(const Envelope &m, Seat *) { return slots_of(m.bits) > A::SLOTS; }
+    RF_FN static void reset(State &, uint4 *record, Seat *) { A::init(*reinterpret_cast<typename A::State *>(record + 1)); }
+    RF_FN static u32 handle(State &, uint4 *record, u32, const Envelope &m, Ctx<MAX, SLOTS> &ctx, Seat *) {
+        return A::handle(*reinterpret_cast<typename A::State *>(record + 1), m, ctx);
+    }
+};
 #if RF_WIDE
-template <class A, u32 MAX, u32 SLOTS> struct Held<A, WideCtx<MAX, SLOTS>> {
+template <class A, u32 MAX, u32 SLOTS, bool IS_LARGE> struct Held<A, WideCtx<MAX, SLOTS>, IS_LARGE> {
     static constexpr bool IS_WIDE = true, IS_IN_PLACE = true;
+    static constexpr u32 SAVED_WORDS = 0;
     struct State {};
 
     RF_FN static u32 state_bytes(Seat *) { return sizeof(typename A::State); }
@@ -200,16 +217,21 @@ template <class A, u32 MAX, u32 SLOTS> struct Held<A, WideCtx<MAX, SLOTS>> {
 };
 #endif
 
-// Handles message `j`, and with `chain` also those behind it in its bucket, as long as they are for the same set. The record
+template <u32 WORDS> RF_FN void copy_words(uint4 *to, const uint4 *from) {
+#pragma unroll 4
+    for (u32 w = 0; w < WORDS; w++) to[w] = from[w];
+}
+
+// Handles message `j`, and with `chain` also those behind it in its bucket, as long as they are for the same set. What is held of the record
 // stays in registers from one message of an actor to its next. Returns the first message that is left, or NONE16.
-// In a set that skips it handles one message, so that the record in memory is the copy to go back to.
+// In a set that skips it handles one message, so that memory has the copy to go back to of what is held. A state in place is saved first.
 // Only the owner of a wide actor, and the runtime of a linked kernel, have a `seat`.
 template <class A, class AnySeat = Seat>
 RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 set_index, const SetEntry &set, Tally &tally, AnySeat *seat = nullptr) {
     typedef typename Held<A>::State State;
     static_assert(sizeof(typename A::State) % 16 == 0 && sizeof(State) <= RINGFLEET_STATE_BYTES_MAX, "state is whole 16-byte words");
     static_assert(A::MAX_SENDS <= MAX_SENDS, "the build allows for the type's sends");
-    constexpr u32 WORDS = sizeof(State) / 16;
+    constexpr u32 WORDS = sizeof(State) / 16, SAVED_WORDS = Held<A>::SAVED_WORDS;
     union {
         uint4 words[WORDS + 1];
         struct {
@@ -271,6 +293,9 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
         if constexpr (A::SLOTS > 1 && !RF_LINKED)
             if (!BULK || !is_bulk(m.bits)) load_rest(s, this_one, min(slots, A::SLOTS), ctx.rest_in);
         const u64 drawn = A::DRAWS ? keep->drawn : 0;
+        [[maybe_unused]] uint4 saved[SAVED_WORDS == 0 ? 1 : SAVED_WORDS];
+        if constexpr (SAVED_WORDS != 0)
+            if (set.restarts == RESTARTS_SKIPS) copy_words<SAVED_WORDS>(saved, memory + 1);
         mark_invocation<A>(p);
         u32 fault = Held<A>::is_too_long(m, seat) ? FAULT_BAD_MESSAGE : Held<A>::handle(r.state, memory, this_one, m, ctx, seat);
         if (fault == FAULT_NONE) fault = ctx.fault;
@@ -290,7 +315,8 @@ RF_FN u32 run_actor(const Params &p, Shared &s, u32 me, u32 j, bool chain, u32 s
             if (fault == FAULT_BAD_MESSAGE) {
                 if (!dormant) r.header.hlc = hlc;
             } else if (!Held<A>::IS_WIDE && set.restarts == RESTARTS_SKIPS) {
-                Held<A>::undo(memory, seat);
+                if constexpr (SAVED_WORDS != 0) copy_words<SAVED_WORDS>(memory + 1, saved);
+                else Held<A>::undo(memory, seat);
                 if (A::DRAWS) keep->drawn = drawn;
                 skip_message(p, s, me, this_one, set, memory, hlc, failure);
                 return j;

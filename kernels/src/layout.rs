@@ -668,8 +668,10 @@ device_structs! {
         control_progress: u32,
         /// Device process: not 0: the agent is to keep it when it stalls.
         watchdog_only_reports: u32,
+        /// Whoever starts the device: not 0: it expands runs of long messages. With 0 the host pushes their slots.
+        long_runs: u32,
         /// Must be 0.
-        control_spare: [u32; 30],
+        control_spare: [u32; 29],
     }
 }
 

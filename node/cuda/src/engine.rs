@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::mem::offset_of;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ringfleet_abi::{Control, SetId, ShadowStep, Status};
 use ringfleet_env::Clock;
 use ringfleet_kernels::device_type::{ARENA_BYTES_MAX, RECORD_UNIT_BYTES};
 use ringfleet_kernels::geometry::TABLE_LIST_BYTES;
-use ringfleet_kernels::layout::{Growth, PoolHeader, SetEntry, SetRules, ShardEntry};
+use ringfleet_kernels::layout::{Growth, HostPage, PoolHeader, SetEntry, SetRules, ShardEntry};
 use ringfleet_kernels::{DeviceType, Geometry, Variant};
 
 use super::code::{Code, Linking, NotMade, Place, Policy};
@@ -31,6 +32,7 @@ use crate::trial::{self, Checker};
 use ringfleet_device::device::{CodeChanges, Full};
 use ringfleet_device::hot_keys::HotKey;
 use ringfleet_device::profile::HostPhase;
+use ringfleet_device::shm::port::word32;
 use ringfleet_device::shm::shared::SharedMap;
 use ringfleet_device::tables::SharedTable;
 
@@ -106,8 +108,8 @@ impl CudaEngine {
         // A wrong setting fails the start, and not a later build.
         super::compile::limit()?;
         let units = capacity.arena_bytes / u64::from(RECORD_UNIT_BYTES);
-        let optimises = !super::safe_mode::is_on()?;
-        let policy = Policy { linking: Linking::Off, optimises, cache: cache.to_owned(), warn: drop };
+        let is_safe = super::safe_mode::is_on()?;
+        let policy = Policy { linking: Linking::Off, optimises: !is_safe, cache: cache.to_owned(), warn: drop };
         let (mut start_kernel, mut checker) = (None, None);
         let (resident, code) = match owner {
             Owner::Driver { loaded } => {
@@ -127,6 +129,8 @@ impl CudaEngine {
                 (resident, Code::new(types, 0, Policy { linking: start.linking, warn: host.warn, ..policy }))
             }
         };
+        // Relaxed: it orders nothing, and the device takes no message before this function returns.
+        word32(&resident.memory, offset_of!(HostPage, long_runs)).store((!is_safe).into(), Ordering::Relaxed);
         let records = types.iter().map(|ty| [ty.record(false), ty.record(true)]).collect();
         let mut tables = Tables::new(geometry.workers as u16, records, capacity.shards, units);
         tables.load(code.loaded());

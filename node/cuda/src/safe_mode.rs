@@ -20,7 +20,7 @@ const OVERRIDES: [(&str, &str); 7] = [
     ("RINGFLEET_NVSHMEM_MOVES", "stores"),
 ];
 
-/// Gives safe mode's kernels cache keys of their own, also where the environment had every path off already. No device code reads it.
+/// Leaves out the paths that have no switch (`SAFE_MODE` in `kernels/device/config.cuh`), and gives safe mode's kernels cache keys of their own.
 pub(crate) const COMPILER_OPTION: &str = "-DRF_SAFE_MODE=1";
 
 /// When a GPU runs in safe mode.
