@@ -56,6 +56,8 @@ mod run;
 pub mod shared;
 mod spans;
 #[doc(hidden)]
+pub mod stages;
+#[doc(hidden)]
 pub mod storage;
 mod sync;
 mod tables;

@@ -70,6 +70,7 @@ pub(crate) fn render_in(scope: Option<&Scope>, snapshot: &Snapshot) -> Result<St
     agent(&page, snapshot)?;
     ledger(&page, snapshot)?;
     workers(&page, snapshot)?;
+    stages(&page)?;
     durability::render(&page, &snapshot.groups)?;
     durability::render_key(&page, snapshot.store_key.as_deref())?;
     drops::render(&page, &snapshot.telemetry)?;
@@ -92,6 +93,12 @@ pub(crate) fn render_in(scope: Option<&Scope>, snapshot: &Snapshot) -> Result<St
     let mut text = Vec::new();
     TextEncoder::new().encode(&families, &mut text)?;
     String::from_utf8(text).map_err(|error| prometheus::Error::Msg(error.to_string()))
+}
+
+fn stages(page: &Page) -> Result<()> {
+    let times = page.float_counter("ringfleet_stage_cpu_seconds_total", "CPU time of the node's tasks", &["stage"])?;
+    crate::stages::totals().for_each(|(stage, time)| times.with_label_values(&[stage]).inc_by(time.as_secs_f64()));
+    Ok(())
 }
 
 struct Page {

@@ -15,6 +15,7 @@ use ringfleet_proto::{Now, OutboundConfig, limits};
 use ringfleet_store::Store;
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use crate::stages::{self, Stage};
 use crate::usage::{self, Reporter};
 use crate::{
     agent::{Agent, AgentParts, DeviceSlot, Ended, device_index},
@@ -100,7 +101,7 @@ fn run_boxed(
     started: Box<dyn FnOnce(Started) + Send>,
     stop: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, Result<(), NodeError>> {
-    Box::pin(run_agent(env, config, options, types, started, stop))
+    Box::pin(run_agent(stages::timing(env), config, options, types, started, stop))
 }
 
 async fn run_agent(
@@ -456,8 +457,9 @@ impl Node {
             // Nobody listens only if the node was dropped, which drops this task, too.
             let _ = tell.send(agent.run(asked).await);
         };
+        let run = stages::timed(Stage::Loop, Box::pin(run));
         let task = if self.striping.connections > 1 && self.env.has_threads() {
-            self.env.spawn("agent", crate::dedicated::run(self.env.clone(), Box::pin(run)))
+            self.env.spawn("agent", crate::dedicated::run(self.env.clone(), run))
         } else {
             self.env.spawn("agent", run)
         };

@@ -30,6 +30,8 @@ pub enum BenchVerb {
     /// Run a command that ends when its parent does. Started by `bench report`.
     #[command(hide = true)]
     Tied(crate::report::TiedArgs),
+    /// Measure 80-byte events through a journal, windows and a model into a durable topic, with the CPU time of each stage.
+    Features(crate::features::FeaturesArgs),
     /// Benchmark one device: throughput, latency, ingress and egress, capture and restore, copies between GPUs.
     Device(DeviceArgs),
     /// Measure checked rates and open-loop latency through real clients and nodes, on temporary local clusters.
@@ -118,7 +120,7 @@ impl BenchVerb {
     #[must_use]
     pub const fn threads(&self) -> Option<usize> {
         match self {
-            Self::Score(_) | Self::Start(_) | Self::Topics(_) | Self::Tenants(_) => Some(2),
+            Self::Features(_) | Self::Score(_) | Self::Start(_) | Self::Topics(_) | Self::Tenants(_) => Some(2),
             #[cfg(feature = "demo")]
             Self::App(_) => Some(2),
             #[cfg(feature = "grpc")]
@@ -135,6 +137,7 @@ pub fn start(app: &App, verb: BenchVerb) -> Running<'_> {
             BenchVerb::Report(args) => crate::report::run(app, args).await,
             BenchVerb::Kernels(args) => crate::report::build_kernels(app, args),
             BenchVerb::Tied(args) => crate::report::run_tied(args),
+            BenchVerb::Features(args) => crate::features::run(app, args).await,
             BenchVerb::Device(args) => run_device(app, args),
             BenchVerb::Cluster(args) => crate::cluster::run(app, args).await,
             BenchVerb::Bank(args) => crate::bank::run(app, args).await,

@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod command;
 pub mod device;
 pub mod durability;
+pub mod features;
 pub mod files;
 #[cfg(feature = "grpc")]
 pub mod flight;

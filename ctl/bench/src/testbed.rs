@@ -33,6 +33,16 @@ impl Testbed {
         configure: impl FnOnce(&mut LocalConfig),
         measure: impl AsyncFnOnce(&mut Self) -> CtlResult<T>,
     ) -> CtlResult<T> {
+        Self::run_with(env, &[], configure, measure).await
+    }
+
+    /// [`Testbed::run`], with environment variables for the processes.
+    pub(crate) async fn run_with<T>(
+        env: &Env,
+        variables: &[(&str, &str)],
+        configure: impl FnOnce(&mut LocalConfig),
+        measure: impl AsyncFnOnce(&mut Self) -> CtlResult<T>,
+    ) -> CtlResult<T> {
         // A report reads the logs of a step that has failed, and removes the folder itself.
         let is_kept = std::env::var_os(crate::report::FOLDER_VARIABLE).is_some();
         let folder = tempfile::Builder::new().prefix("ringfleet-bench-").disable_cleanup(is_kept).tempdir();
@@ -40,7 +50,8 @@ impl Testbed {
         let mut config =
             LocalConfig { coordinators: 1, nodes: 1, ..LocalConfig::new(folder.path().to_owned(), "bench") };
         configure(&mut config);
-        let local = LocalCluster::create(env, &config)?;
+        let mut local = LocalCluster::create(env, &config)?;
+        variables.iter().for_each(|(name, value)| local.set_variable(name, value));
         let cluster = Cluster::of(env, &local.context(Role::Operator), 6 * STEP_TIMEOUT)?;
         let mut bed = Self { local, cluster };
         let measuring = async {

@@ -173,6 +173,8 @@ pub struct LocalCluster {
     die_with_parent: bool,
     /// What runs a command where each process lives ([`Host::wrap`]).
     wraps: Vec<Vec<String>>,
+    /// Added to the environment of every process.
+    variables: Vec<(String, String)>,
     processes: Vec<Process>,
     /// Children of this process, by index of `processes`; `None` if it was not started by this process or has ended.
     children: Vec<Option<Child>>,
@@ -206,6 +208,7 @@ impl LocalCluster {
             executable,
             die_with_parent: config.die_with_parent,
             wraps: config.hosts.iter().map(|host| host.wrap.clone()).collect(),
+            variables: Vec::new(),
             children: names.iter().map(|_| None).collect(),
             processes: Vec::with_capacity(names.len()),
             stays: false,
@@ -291,6 +294,7 @@ impl LocalCluster {
             executable,
             die_with_parent: false,
             wraps: Vec::new(),
+            variables: Vec::new(),
             children: state.processes.iter().map(|_| None).collect(),
             processes: state.processes,
             stays: true,
@@ -321,6 +325,11 @@ impl LocalCluster {
                 filter.clone_into(value);
             }
         }
+    }
+
+    /// Gives every process this environment variable from its next start on.
+    pub fn set_variable(&mut self, name: &str, value: &str) {
+        self.variables.push((name.to_owned(), value.to_owned()));
     }
 
     /// The cluster as somebody of this role.
@@ -384,7 +393,7 @@ impl LocalCluster {
         if !is_proxied {
             command.env(local_nodes::VARIABLE, &self.folder);
         }
-        command.process_group(0);
+        command.envs(self.variables.iter().cloned()).process_group(0);
         if self.die_with_parent {
             command.args(["--parent", &std::process::id().to_string()]);
         }

@@ -100,6 +100,10 @@ fn assert_rates(report: &Value, figure: &str) {
     assert!(count("device") > 0 && count("score") == 3, "{rates:?}");
 }
 
+fn features_rate(report: &Value) -> &Value {
+    report["rates"].as_array().expect("a list").iter().find(|rate| rate["step"] == "features").expect("a rate")
+}
+
 #[test]
 fn without_a_gpu_a_report_measures_cpu_workers_and_names_nobody() {
     let place = Place::new();
@@ -111,14 +115,18 @@ fn without_a_gpu_a_report_measures_cpu_workers_and_names_nobody() {
     command.env("RINGFLEET_GPU_NOTE", "someone@somewhere").env("RINGFLEET_GPU_HOST", host.trim());
     let (report, said) = place.finish(command.spawn().expect("it starts"), 0);
 
-    assert_eq!(states(&report), "machine auto passed, self-test cpu:2 passed, device cpu:2 passed, score cpu:2 passed");
+    assert_eq!(
+        states(&report),
+        "machine auto passed, self-test cpu:2 passed, device cpu:2 passed, features cpu:2 passed, score cpu:2 passed"
+    );
     let skipped = runs(&report).iter().filter(|run| run["devices"] == "gpu" && run["reason"] == "no GPU is used");
-    assert_eq!((skipped.count(), &report["verdict"]), (3, &"passed".into()), "{report:#}");
+    assert_eq!((skipped.count(), &report["verdict"]), (4, &"passed".into()), "{report:#}");
     assert!(report["gpu"].is_null() && report["no_gpu"].is_string() && said.contains("no GPU is used: "), "{said}");
     assert!(report["version"] == env!("CARGO_PKG_VERSION") && report["host"]["cores"].as_u64() > Some(0));
     assert_rates(&report, "cpu_per_second");
+    assert!(features_rate(&report)["cpu_per_second"].is_f64(), "{report:#}");
 
-    let switches = &runs(&report)[4]["result"]["self_test"]["switches"];
+    let switches = &runs(&report)[5]["result"]["self_test"]["switches"];
     let shown = ["KERNELS", "GPU_TOKEN", "GPU_NOTE"].map(|name| &switches[format!("RINGFLEET_{name}")]);
     assert_eq!(shown, [".../kernels", "<secret>", "<user>@<host>"]);
     assert!(host.trim().len() <= "localhost".len() || switches["RINGFLEET_GPU_HOST"] == "<host>", "{switches}");
@@ -182,7 +190,7 @@ fn a_report_that_cannot_be_made_says_why() {
     let place = Place::new();
     for (arguments, code, cause) in [
         ("report --devices gpu:0,1", 2, "one GPU such as gpu:0"),
-        ("report --only bank", 2, "self-test, device, score"),
+        ("report --only bank", 2, "self-test, device, features, score"),
         ("report --out tmp", 2, "tmp is not a regular file"),
         ("report --out nowhere/r.json", 1, "writing nowhere/r.json"),
     ] {
@@ -196,17 +204,19 @@ fn a_report_that_cannot_be_made_says_why() {
     assert!(runs(&report)[0]["reason"].to_string().contains("missing: "), "{report:#}");
 }
 
+fn on_emulator(place: &Place, arguments: &str) -> Command {
+    let (mut command, home) = (place.command(arguments), place.0.path());
+    command.env_remove("CUDA_VISIBLE_DEVICES").envs(emulated::variables(1, 4));
+    command.env("TMPDIR", home.join("tmp")).env("XDG_CACHE_HOME", home);
+    command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+    command
+}
+
 #[test]
 #[ignore = "full tier: emulator"]
 fn full_emulator_a_report_builds_its_kernels_first_and_compares_the_gpu_with_cpu_workers() {
     let place = Place::new();
-    let command = |arguments| {
-        let (mut command, home) = (place.command(arguments), place.0.path());
-        command.env_remove("CUDA_VISIBLE_DEVICES").envs(emulated::variables(1, 4));
-        command.env("TMPDIR", home.join("tmp")).env("XDG_CACHE_HOME", home);
-        command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        command
-    };
+    let command = |arguments| on_emulator(&place, arguments);
     let built = command("kernels --gpu 0 --quick").output().expect("it starts");
     assert!(built.status.success(), "{built:?}");
     let cached = || {
@@ -215,7 +225,8 @@ fn full_emulator_a_report_builds_its_kernels_first_and_compares_the_gpu_with_cpu
     };
     let built_ahead = cached();
 
-    let child = command("report --quick --devices gpu:0 --workers 2 --time-limit 30m").spawn().expect("it starts");
+    let linked = "report --quick --only self-test,device,score --devices gpu:0 --workers 2 --time-limit 30m";
+    let child = command(linked).spawn().expect("it starts");
     let (report, said) = place.finish(child, 0);
     println!("{said}");
     assert_eq!(cached(), built_ahead, "a step has built a kernel");
@@ -225,4 +236,14 @@ fn full_emulator_a_report_builds_its_kernels_first_and_compares_the_gpu_with_cpu
          device cpu:2 passed, score cpu:2 passed"
     );
     assert_rates(&report, "ratio");
+}
+
+#[test]
+#[ignore = "full tier: emulator"]
+fn full_emulator_a_report_compares_features_on_the_gpu_with_cpu_workers() {
+    let place = Place::new();
+    let mut command =
+        on_emulator(&place, "report --quick --only features --devices gpu:0 --workers 2 --time-limit 30m");
+    let (report, _) = place.finish(command.spawn().expect("it starts"), 0);
+    assert!(features_rate(&report)["ratio"].is_f64(), "{report:#}");
 }

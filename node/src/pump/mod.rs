@@ -256,7 +256,7 @@ impl Pump {
         if self.ended.is_some() {
             return Next::Ended;
         }
-        let next = pumping.turn(waker);
+        let next = crate::stages::within(crate::stages::Stage::Pump, || pumping.turn(waker));
         if next == Next::Ended {
             self.ended = Some(TaskEnd::Completed);
         }

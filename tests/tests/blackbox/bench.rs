@@ -1,4 +1,4 @@
-//! `ringfleet bench cluster`, with small loads. The speeds mean nothing here; the counts and the ratios must add up.
+//! `ringfleet bench`, with small loads. The speeds mean nothing here; the counts and the ratios must add up.
 
 use std::process::{Command, Output};
 
@@ -112,4 +112,33 @@ fn full_load_a_row_that_fails_has_no_figures_and_does_not_stop_the_next() {
     assert_eq!(output.status.code(), Some(1));
     assert!(rows[1]["check"].as_str().unwrap().contains("too many") && rows[1]["p50_us"].is_null(), "{rows:#?}");
     assert!(rows[2]["check"] == "ok" && rows[2]["count"] == 100, "{rows:#?}");
+}
+
+/// The rows of a small `bench features`, whose cards pay for 15 hours each.
+fn features(arguments: &[&str]) -> Vec<Value> {
+    let small = "bench features --events 3000 --keys 16 --shards 4 --trees 4 --batch 256 -o json";
+    let output = Command::new(BINARY).args(small.split(' ')).args(arguments).output().unwrap();
+    let rows = rows(&output);
+    assert!(output.status.success() && rows.iter().all(|row| row["check"] == "ok"), "{rows:#?}");
+    rows
+}
+
+#[test]
+fn features_are_checked_and_each_stage_has_its_cpu_time() {
+    let rows = features(&["--devices", "cpu:1", "--clients", "2"]);
+    let (row, stages) = (&rows[0], &rows[0]["stage_cpu_ns_per_event"]);
+    assert_ratio(&row["per_second"], &3000.into(), &row["seconds"]);
+    for stage in ["link", "loop", "pump", "journal", "output", "checkpoint", "reader"] {
+        assert!(stages[stage].as_f64() > Some(0.0), "{stage}: {row:#}");
+    }
+    // These are counted in hundredths of a second, which so small a load may not reach.
+    assert!(["client", "handler", "other"].iter().all(|stage| stages[stage].is_f64()), "{row:#}");
+}
+
+#[test]
+#[ignore = "full tier: load"]
+fn full_load_features_are_repeated_on_other_devices_and_from_a_named_executable() {
+    let rows = features(&["--devices", "process:cpu:2", "--against", "cpu:1", "--executable", BINARY]);
+    assert_eq!([&rows[0]["devices"], &rows[1]["devices"]], ["process:cpu:2", "cpu:1"]);
+    assert_ratio(&rows[1]["against_ratio"], &rows[0]["per_second"], &rows[1]["per_second"]);
 }

@@ -7,7 +7,7 @@ mod pagerank;
 mod report;
 mod rows;
 mod run;
-mod usage;
+pub(crate) mod usage;
 
 use std::time::Duration;
 

@@ -38,16 +38,33 @@ impl Usage {
     }
 }
 
-fn process_seconds(pid: u32) -> Option<f64> {
+pub(crate) fn process_seconds(pid: u32) -> Option<f64> {
     stat_seconds(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
 /// Of a process and its running children.
 fn family_seconds(pid: u32) -> Option<f64> {
-    let is_child = |stat: &String| stat_field(stat, 4) == Some(pid.into());
-    let stats = std::fs::read_dir("/proc").ok()?.flatten();
-    let stats = stats.filter_map(|entry| std::fs::read_to_string(entry.path().join("stat")).ok());
-    Some(process_seconds(pid)? + stats.filter(is_child).filter_map(|stat| stat_seconds(&stat)).sum::<f64>())
+    family(pid).into_iter().filter_map(process_seconds).reduce(|sum, seconds| sum + seconds)
+}
+
+/// A process and its running children.
+pub(crate) fn family(pid: u32) -> Vec<u32> {
+    let children = stats_in("/proc").filter(|stat| stat_field(stat, 4) == Some(pid.into()));
+    [pid].into_iter().chain(children.filter_map(|stat| stat.split_once(' ')?.0.parse().ok())).collect()
+}
+
+/// Of the running threads of a process whose names begin with one of `prefixes`.
+pub(crate) fn thread_seconds(pid: u32, prefixes: &[&str]) -> f64 {
+    let is_named = |name: &str| prefixes.iter().any(|prefix| name.starts_with(prefix));
+    let threads = stats_in(format!("/proc/{pid}/task"));
+    let named = threads.filter(|stat| stat.split_once('(').is_some_and(|(_, name)| is_named(name)));
+    named.filter_map(|stat| stat_seconds(&stat)).sum()
+}
+
+/// The `stat` file of each process or thread in a folder.
+fn stats_in(folder: impl AsRef<std::path::Path>) -> impl Iterator<Item = String> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.filter_map(|entry| std::fs::read_to_string(entry.path().join("stat")).ok())
 }
 
 /// A field by its number in proc_pid_stat(5). The name, field 2, may have spaces and parentheses.

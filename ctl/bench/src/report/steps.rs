@@ -21,7 +21,7 @@ pub(super) struct Step {
 }
 
 /// In the order in which they run.
-pub(super) const STEPS: &[Step] = &[SELF_TEST, DEVICE, SCORE];
+pub(super) const STEPS: &[Step] = &[SELF_TEST, DEVICE, FEATURES, SCORE];
 
 /// It compares each result with CPU workers by itself.
 const SELF_TEST: Step = Step {
@@ -38,6 +38,15 @@ const DEVICE: Step = Step {
     quick: "bench device --quick",
     types: &["echo", "hop", "counter", "hotspot", "bank", "sums", "roam", "swarm"],
     compared: &["throughput", "bank, uniform keys", "bank, Zipf 1.1", "sums with a combiner, Zipf 1.1"],
+};
+
+/// It uploads its type, whose kernel its own node builds.
+const FEATURES: Step = Step {
+    name: "features",
+    command: "bench features",
+    quick: "bench features --events 256 --keys 8 --shards 4 --trees 4 --clients 1",
+    types: &[],
+    compared: &["features"],
 };
 
 const SCORE: Step = Step {

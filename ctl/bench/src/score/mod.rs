@@ -26,6 +26,7 @@ use ringfleet_local::cluster::LocalConfig;
 use self::accounts::Accounts;
 use self::actors::{Account, MODEL, Network, REFERENCE, THRESHOLD, WEIGHTS};
 use self::models::Models;
+pub(crate) use self::models::forest;
 use self::report::{Kind, Report};
 use crate::testbed::Testbed;
 

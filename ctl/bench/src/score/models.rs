@@ -76,7 +76,7 @@ pub(super) fn network(weights: &Weights, features: &[f32]) -> f32 {
 }
 
 /// Full trees with random splits, as XGBoost's `save_model` writes them.
-fn forest(count: usize) -> Value {
+pub(crate) fn forest(count: usize) -> Value {
     fn each(value: impl Fn(usize) -> Value) -> Value {
         (0..NODES).map(value).collect()
     }

@@ -1,0 +1,132 @@
+//! The CPU time of a node's tasks, by the stage of a message's way that they serve. `ringfleet bench features` prints it.
+//!
+//! Tasks share the runtime's threads, so the thread's CPU clock is read around each poll. That takes two system calls, and is off
+//! unless [`VARIABLE`] is set. Like a process's CPU time, the totals belong to the process.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use ringfleet_env::{BoxFuture, Env, EnvParts, Executor, Instant, Task, ThreadHandle, Timer};
+use rustix::time::{ClockId, clock_gettime};
+
+/// With the value `1`, the node times its tasks.
+pub const VARIABLE: &str = "RINGFLEET_STAGE_TIMES";
+
+/// The labels of the stages, in their order.
+const LABELS: [&str; 6] = ["link", "loop", "pump", "journal", "output", "checkpoint"];
+
+static IS_ON: LazyLock<bool> = LazyLock::new(|| std::env::var_os(VARIABLE).is_some_and(|value| value == "1"));
+static TOTALS_NS: [AtomicU64; LABELS.len()] = [const { AtomicU64::new(0) }; LABELS.len()];
+
+thread_local! {
+    /// The stage that this thread works for, and its CPU time when it began to.
+    static CURRENT: Cell<Option<(Stage, Duration)>> = const { Cell::new(None) };
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Link,
+    Loop,
+    Pump,
+    Journal,
+    Output,
+    Checkpoint,
+}
+
+impl Stage {
+    fn of_task(name: &str) -> Option<Self> {
+        match name {
+            "quic" | "listener" | "stripe" | "link" => Some(Self::Link),
+            "journal" => Some(Self::Journal),
+            // Under load, nearly all the calls that a node serves are reads of topics.
+            "topics" | "call" => Some(Self::Output),
+            "checkpoint" | "pack-upload" => Some(Self::Checkpoint),
+            _ => None,
+        }
+    }
+}
+
+/// The CPU time that the calling thread has used.
+#[must_use]
+pub fn thread_cpu_time() -> Duration {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// Each stage's label and its time so far. Empty unless the tasks are timed.
+pub(crate) fn totals() -> impl Iterator<Item = (&'static str, Duration)> {
+    let totals = TOTALS_NS.iter().map(|total| Duration::from_nanos(total.load(Ordering::Relaxed)));
+    LABELS.into_iter().zip(totals).filter(|_| *IS_ON)
+}
+
+/// Charges the time so far to the thread's stage, which it returns, and goes on with `next`.
+fn switch(next: Option<Stage>) -> Option<Stage> {
+    let now = thread_cpu_time();
+    let (stage, since) = CURRENT.replace(next.map(|next| (next, now)))?;
+    TOTALS_NS[stage as usize].fetch_add(now.saturating_sub(since).as_nanos() as u64, Ordering::Relaxed);
+    Some(stage)
+}
+
+/// Charges `work` to `stage`, instead of to the caller's.
+pub(crate) fn within<T>(stage: Stage, work: impl FnOnce() -> T) -> T {
+    if !*IS_ON {
+        return work();
+    }
+    let outer = switch(Some(stage));
+    let outcome = work();
+    switch(outer);
+    outcome
+}
+
+/// Charges each poll of `future` to `stage`, on whichever thread.
+pub(crate) fn timed(stage: Stage, mut future: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    if *IS_ON { Box::pin(poll_fn(move |cx| within(stage, || future.as_mut().poll(cx)))) } else { future }
+}
+
+/// An environment that times the tasks that [`Stage::of_task`] knows, and the blocking work that they start.
+pub(crate) fn timing(env: Env) -> Env {
+    if !*IS_ON {
+        return env;
+    }
+    Env::new(EnvParts { executor: Arc::new(Timing(env.parts().executor.clone())), ..env.parts().clone() })
+}
+
+#[derive(Debug)]
+struct Timing(Arc<dyn Executor>);
+
+impl Executor for Timing {
+    fn spawn(&self, name: &'static str, future: BoxFuture<'static, ()>) -> Box<dyn Task> {
+        match Stage::of_task(name) {
+            Some(stage) => self.0.spawn(name, timed(stage, future)),
+            None => self.0.spawn(name, future),
+        }
+    }
+
+    fn spawn_on_own_thread(&self, name: &str, future: BoxFuture<'static, ()>) -> io::Result<Box<dyn Task>> {
+        self.0.spawn_on_own_thread(name, future)
+    }
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        match CURRENT.get() {
+            Some((stage, _)) => self.0.spawn_blocking(Box::new(move || within(stage, work))),
+            None => self.0.spawn_blocking(work),
+        }
+    }
+
+    fn spawn_thread(&self, name: &str, work: Box<dyn FnOnce() + Send>) -> io::Result<ThreadHandle> {
+        self.0.spawn_thread(name, work)
+    }
+
+    fn has_threads(&self) -> bool {
+        self.0.has_threads()
+    }
+
+    fn timer(&self, deadline: Instant) -> Pin<Box<dyn Timer>> {
+        self.0.timer(deadline)
+    }
+}
