@@ -48,7 +48,7 @@ pub(super) struct Scored {
     pub score: f32,
 }
 
-#[actor(name = "features.card", max_sends = 2)]
+#[actor(name = "features.card", max_sends = 1)]
 #[derive(Default)]
 pub(super) struct Card {
     cents: Hour,
