@@ -13,13 +13,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::manifest::{Connector, Spec};
 
-/// The cause of the rows that a route drops. The user has asked for that, so they are no sign of trouble.
+/// The cause of the rows that a route drops. The user has asked for that, so their share is no sign of trouble.
 pub(crate) const FILTERED: &str = "filtered";
 
 /// A connector that waited for its destination for this share of a tick is under backpressure.
 const BLOCKED_SHARE_MIN: f64 = 0.9;
 const WAITING_SHOWN_AFTER: Duration = Duration::from_secs(2);
 const AHEAD_SHOWN_FROM_MS: u64 = 60_000;
+/// A route without a match is suspect once the routes behind it have dropped so many records.
+const UNMATCHED_SHOWN_FROM: u64 = 1000;
 
 /// The condition of a connector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,7 +129,7 @@ pub(crate) struct Monitor {
     pub skipped: Count,
     pub retries: Count,
     pub late: Count,
-    /// For each route of a source, its message and the records that it has taken.
+    /// For each route of a source, its message, which is empty if it drops, and the records that it has taken.
     pub routed: Vec<(String, Count)>,
     facts: Mutex<Facts>,
 }
@@ -357,13 +359,22 @@ impl Monitor {
         self.facts().blocked(self.env.now())
     }
 
+    /// Names the first route whose condition may be mistyped, so that its records are dropped.
+    fn unmatched_route(&self) -> Option<String> {
+        let at = self.routed.iter().position(|(message, count)| !message.is_empty() && count.value() == 0)?;
+        let drops = self.routed[at..].iter().filter(|(message, _)| message.is_empty());
+        let (dropped, message) = (drops.map(|(_, count)| count.value()).sum::<u64>(), &self.routed[at].0);
+        (dropped >= UNMATCHED_SHOWN_FROM)
+            .then(|| format!("routes[{at}] to {message} has matched no record, and later routes have dropped {dropped}"))
+    }
+
     pub(crate) fn status(&self) -> Status {
         let facts = self.facts();
         let (state, reason) = match facts.failure.as_ref().or(facts.halt.as_ref()) {
             Some(failure) => (State::Retrying, Some(failure.clone())),
             None if facts.stall.is_some() => (State::Backpressure, facts.stall.clone()),
             None if facts.has_backpressure => (State::Backpressure, Some(format!("waiting for {}", facts.destination))),
-            None if facts.has_run => (State::Running, facts.remark(self.env.now(), self.env.wall_ms())),
+            None if facts.has_run => (State::Running, facts.remark(self.env.now(), self.env.wall_ms()).or_else(|| self.unmatched_route())),
             None => (State::Starting, None),
         };
         let sent = facts.live.map_or(self.delivered.value(), |counts| counts.sent_live + counts.sent_durable);
@@ -386,5 +397,46 @@ impl Monitor {
             diversions: self.is_source.then(|| facts.diversions.drops()),
             live: facts.live,
         }
+    }
+}
+
+#[cfg(all(test, feature = "kafka"))]
+mod tests {
+    use super::*;
+
+    const MANIFEST: &str = "
+apiVersion: ringfleet.io/v1alpha1
+kind: Connector
+metadata: { name: orders }
+spec:
+  source:
+    kafka: { brokers: 'a:1', protocol: tls, topic: t }
+    set: order
+    key: { field: id }
+    routes:
+      - { when: { tombstone: true }, drop: true }
+      - { when: { field: op, is: c }, message: Put }
+      - { when: { field: op, is: d }, message: Delete }
+      - { drop: true }
+";
+
+    #[test]
+    fn the_status_names_a_route_without_a_match_once_later_ones_have_dropped_many_records() {
+        let test = async |env: Env| {
+            let monitor = Monitor::new(&env, &Connector::parse_all("f", MANIFEST).unwrap()[0]);
+            monitor.works();
+            let reason_after = |route: usize, records| {
+                monitor.routed[route].1.add(records);
+                let status = monitor.status();
+                assert_eq!(status.state, State::Running);
+                status.reason.unwrap_or_default()
+            };
+            assert_eq!(reason_after(0, 5000), "");
+            assert_eq!(reason_after(3, 999), "");
+            assert_eq!(reason_after(3, 1), "routes[1] to Put has matched no record, and later routes have dropped 1000");
+            assert_eq!(reason_after(1, 1), "routes[2] to Delete has matched no record, and later routes have dropped 1000");
+            assert_eq!(reason_after(2, 1), "");
+        };
+        Env::run_tokio(1, test).unwrap();
     }
 }
