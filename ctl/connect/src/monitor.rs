@@ -364,8 +364,9 @@ impl Monitor {
         let at = self.routed.iter().position(|(message, count)| !message.is_empty() && count.value() == 0)?;
         let drops = self.routed[at..].iter().filter(|(message, _)| message.is_empty());
         let (dropped, message) = (drops.map(|(_, count)| count.value()).sum::<u64>(), &self.routed[at].0);
-        (dropped >= UNMATCHED_SHOWN_FROM)
-            .then(|| format!("routes[{at}] to {message} has matched no record, and later routes have dropped {dropped}"))
+        (dropped >= UNMATCHED_SHOWN_FROM).then(|| {
+            format!("routes[{at}] to {message} has matched no record, and later routes have dropped {dropped}")
+        })
     }
 
     pub(crate) fn status(&self) -> Status {
@@ -374,7 +375,9 @@ impl Monitor {
             Some(failure) => (State::Retrying, Some(failure.clone())),
             None if facts.stall.is_some() => (State::Backpressure, facts.stall.clone()),
             None if facts.has_backpressure => (State::Backpressure, Some(format!("waiting for {}", facts.destination))),
-            None if facts.has_run => (State::Running, facts.remark(self.env.now(), self.env.wall_ms()).or_else(|| self.unmatched_route())),
+            None if facts.has_run => {
+                (State::Running, facts.remark(self.env.now(), self.env.wall_ms()).or_else(|| self.unmatched_route()))
+            }
             None => (State::Starting, None),
         };
         let sent = facts.live.map_or(self.delivered.value(), |counts| counts.sent_live + counts.sent_durable);
@@ -433,8 +436,14 @@ spec:
             };
             assert_eq!(reason_after(0, 5000), "");
             assert_eq!(reason_after(3, 999), "");
-            assert_eq!(reason_after(3, 1), "routes[1] to Put has matched no record, and later routes have dropped 1000");
-            assert_eq!(reason_after(1, 1), "routes[2] to Delete has matched no record, and later routes have dropped 1000");
+            assert_eq!(
+                reason_after(3, 1),
+                "routes[1] to Put has matched no record, and later routes have dropped 1000"
+            );
+            assert_eq!(
+                reason_after(1, 1),
+                "routes[2] to Delete has matched no record, and later routes have dropped 1000"
+            );
             assert_eq!(reason_after(2, 1), "");
         };
         Env::run_tokio(1, test).unwrap();

@@ -61,8 +61,9 @@ pub async fn put(request: HttpCall) -> ApiResult {
 }
 
 fn row_layout(table: &TableInfo) -> Option<Layout> {
-    match &table.schema.as_ref()?.shape {
-        TableShape::Rows { row_bytes, fields } => Some(Layout::of_row(fields, *row_bytes as usize)),
+    let schema = table.schema.as_ref()?;
+    match &schema.shape {
+        TableShape::Rows { row_bytes, fields } => Some(Layout::of_row(fields, *row_bytes as usize, &schema.defaults)),
         _ => None,
     }
 }

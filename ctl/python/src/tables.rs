@@ -119,7 +119,7 @@ async fn schema(cluster: &Cluster, name: &str) -> Result<TableSchema> {
 fn encoder(schema: &TableSchema) -> Result<Encoder> {
     match &schema.shape {
         TableShape::Rows { row_bytes, fields } => {
-            Encoder::without_key(&Layout::of_row(fields, *row_bytes as usize)).map_err(invalid)
+            Encoder::without_key(&Layout::of_row(fields, *row_bytes as usize, &schema.defaults)).map_err(invalid)
         }
         other => Err(invalid(format!("table `{}` is a {other}, and takes no rows", schema.name))),
     }

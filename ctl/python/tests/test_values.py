@@ -8,7 +8,7 @@ import subprocess
 import urllib.error
 import urllib.request
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 
@@ -141,10 +141,10 @@ def empty_set(operator):
     return new
 
 
-@pytest.fixture(scope="module")
-def gateway():
+@contextlib.contextmanager
+def gateway_with(*flags):
     """Its addresses for HTTP and, in a build that has it, for gRPC."""
-    command = [BINARY, "gateway", "--context=dev-client", "--deadline=1m", "--listen=127.0.0.1:0", "--http=127.0.0.1:0"]
+    command = [BINARY, "gateway", *flags, "--deadline=1m", "--listen=127.0.0.1:0", "--http=127.0.0.1:0"]
     with subprocess.Popen(command + ["--grpc=127.0.0.1:0"] * bool(JARS), stdout=subprocess.PIPE, text=True) as process:
         try:
             yield [process.stdout.readline().split()[-1] for _ in range(2 + bool(JARS))][::2]
@@ -152,8 +152,14 @@ def gateway():
             process.kill()
 
 
-def http(url, body=None):
-    request = urllib.request.Request(url, body and body.encode(), {"Content-Type": "application/json"})
+@pytest.fixture(scope="module")
+def gateway():
+    with gateway_with("--context=dev-client") as addresses:
+        yield addresses
+
+
+def http(url, body=None, **headers):
+    request = urllib.request.Request(url, body and body.encode(), {"Content-Type": "application/json"} | headers)
     try:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
             return json.load(response)
@@ -588,6 +594,87 @@ def test_the_rows_of_a_shared_table_convert_alike(operator):
     arrays = np.array([(2, (1.5, True))], [("side", "i8"), ("fee", [("some", "f8"), ("is_some", "?")])])
     operator.put_table("routes", arrays)
     assert operator.ask("router", 1, "Find", {"at_ms": 0}).fields == {"route.side": "SELL", "route.fee": 1.5}
+
+
+TARIFFS = """
+@rf.record
+class Tariff:
+    zone: int
+    rate: float
+    at: Spot
+    ends: rf.Fixed[list[Spot], 2]
+    stop: Spot | None
+    home: Spot = field(default_factory=lambda: Spot(3.0, 4.0))
+    fee: float = FEE
+    tip: float | None = 1.5
+    side: Side = Side.SELL
+
+TARIFFS = rf.SharedTable("tariffs", Tariff)
+
+@rf.message
+class Find:
+    at_ms: int
+
+@rf.message
+class Found:
+    row: Tariff
+
+@rf.actor("NAME")
+class Meter:
+    asked: int
+
+    def on_find(self, m: Find, ctx: rf.Ctx):
+        ctx.reply(Found(ctx.table(TARIFFS)[0]))
+"""
+
+
+def meter(name, fee):
+    return load(TARIFFS.replace("NAME", name).replace("FEE", fee), **NAMES, field=field)["Meter"]
+
+
+def test_the_rows_of_a_shared_table_get_their_defaults_on_every_path(operator, tmp_path):
+    actor, labels = meter("meter", "0.5"), pd.DataFrame({"key": [1], "at_ms": [AT_MS + 1]})
+    operator.deploy(actor, shards=1)
+    absent = {"zone": 0, "rate": None, "at": {"x": 1.0}, "ends": [{"x": 5.0}, {"x": 6.0}], "stop": {"x": 2.0}}
+    nulls = absent | {"ends": [{"x": 5.0, "y": None}, {"x": 6.0, "y": None}], "stop": {"x": 2.0, "y": None}}
+    nulls |= {"at": {"x": 1.0, "y": None}, "home": {"x": None, "y": None}, "fee": None, "tip": None, "side": None}
+    expected = {"at.x": 1.0, "at.y": 9.0, "ends.0.x": 5.0, "ends.0.y": 9.0, "ends.1.x": 6.0, "ends.1.y": 9.0}
+    expected |= {"stop": {"x": 2.0, "y": 9.0}, "home.x": 3.0, "home.y": 4.0, "fee": 0.5, "side": "SELL"}
+
+    def shown():
+        return operator.ask("meter", 1, "Find", {"at_ms": 0}).fields
+
+    def by_file(row):
+        (tmp_path / "rows.jsonl").write_text(json.dumps(row))
+        return ctl("table", "put", "tariffs", tmp_path / "rows.jsonl") and shown()
+
+    def by_frame(row):
+        return operator.put_table("tariffs", pa.Table.from_pylist([row])) and shown()
+
+    def by_gateway(row):
+        token, tokens = "t" * 24, tmp_path / "tokens.yaml"
+        tokens.write_text(json.dumps({"tokens": [{"name": "test", "role": "operator", "token": token}]}))
+        with gateway_with("--context=dev", f"--tokens={tokens}") as gateway:
+            http(f"{gateway[0]}/v1/tables/tariffs", json.dumps({"rows": [row]}), Authorization=f"Bearer {token}")
+        return shown()
+
+    def by_backfill(row):
+        tables = {"tariffs": pa.Table.from_pylist([row])}
+        return (
+            rf.backfill(actor, {"Find": labels}, "Find", labels, time="at_ms", tables=tables).to_arrow().to_pylist()[0]
+        )
+
+    cases = itertools.product([by_file, by_frame, by_gateway, by_backfill], [(absent, 1.5), (nulls, None)])
+    for zone, (put, (row, tip)) in enumerate(cases):
+        found = {name.removeprefix("row."): it for name, it in put(row | {"zone": zone}).items()}
+        assert np.isnan(found.pop("rate")) and found == expected | {"zone": zone, "tip": tip}, put
+
+    operator.deploy(meter("meter", "0.75"))
+    assert by_frame(nulls)["row.fee"] == 0.75
+    operator.deploy(meter("rival", "0.25"), shards=1)
+    with pytest.raises(rf.InvalidError, match="fee.*different defaults"):
+        by_frame(nulls)
+    assert by_frame(nulls | {"fee": 2.0})["row.fee"] == 2.0
 
 
 def test_a_datetime_is_the_time_of_a_backfill():

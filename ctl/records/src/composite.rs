@@ -160,9 +160,7 @@ impl Kind {
             }
             Self::Struct(layout) | Self::Tuple(layout) => {
                 for field in &mut layout.fields {
-                    let path = format!("{path}.{}", field.name);
-                    field.default = default_of(&path).filter(|it| it.len() == field.kind.bytes());
-                    field.kind.set_member_defaults(&path, default_of);
+                    field.set_defaults(&format!("{path}.{}", field.name), default_of);
                 }
             }
             _ => {}

@@ -86,6 +86,9 @@ impl Field {
         if let Some(default) = &self.default
             && (matches!(cell, Cell::Absent) || !matches!(self.kind, Kind::Optional { .. }) && self.kind.is_null(cell))
         {
+            if default.len() != bytes.len() {
+                return Err(cell.misfit("a value, and the actor types that read the table declare different defaults"));
+            }
             bytes.copy_from_slice(default);
             return Ok(());
         }

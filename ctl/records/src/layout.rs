@@ -1,5 +1,6 @@
 //! The fields of one message or state, with their types and offsets.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ pub(crate) struct Field {
     end: usize,
     /// Nanoseconds per unit, if the name ends in a unit of time or the user has declared one.
     pub time_unit: Option<i128>,
-    /// The bytes of the default that its message or record declares.
+    /// The bytes of the default that its message or record declares. Empty if the readers of a table disagree on it.
     pub default: Option<Vec<u8>>,
 }
 
@@ -133,10 +134,20 @@ impl Layout {
         Self::new(fields.iter().map(|field| Field::of(&field.into())).collect(), bytes)
     }
 
-    /// Of a row of a shared table.
+    /// Of a row of a shared table, from the parts of its schema.
     #[must_use]
-    pub fn of_row(fields: &[TypedField], bytes: usize) -> Self {
-        Self::new(composite::gather(Self::flattened(fields).iter().map(Field::of).collect()), bytes)
+    pub fn of_row(fields: &[TypedField], bytes: usize, defaults: &BTreeMap<String, Vec<u8>>) -> Self {
+        let mut fields = composite::gather(Self::flattened(fields).iter().map(Field::of).collect());
+        for field in &mut fields {
+            field.set_defaults(&field.name.clone(), &|path| defaults.get(path).cloned());
+        }
+        Self::new(fields, bytes)
+    }
+
+    /// The name, place and default of each field that has one.
+    pub fn defaults(&self) -> impl Iterator<Item = (&str, Range<usize>, &[u8])> {
+        let all = self.fields.iter().filter_map(|it| Some((it.name.as_str(), it.range(), it.default.as_deref()?)));
+        all.filter(|(_, place, default)| place.len() == default.len() && place.end <= self.bytes)
     }
 
     /// The fields of a table's schema, with those of nested structs as `outer.inner`. Arrays stay whole.
@@ -257,6 +268,12 @@ impl Field {
 
     pub fn moved_to(self, offset: usize) -> Self {
         Self { offset, end: offset.saturating_add(self.kind.bytes()), ..self }
+    }
+
+    /// Gives it the default of this path, and the members inside it theirs.
+    pub fn set_defaults(&mut self, path: &str, default_of: &dyn Fn(&str) -> Option<Vec<u8>>) {
+        self.default = default_of(path).filter(|it| it.is_empty() || it.len() == self.kind.bytes());
+        self.kind.set_member_defaults(path, default_of);
     }
 
     /// Whether the input may lack it.

@@ -4,6 +4,7 @@
 //! first few of these numbers, as `layers.0.weight` or `layers.weight`, and its dimensions stand for the others.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use ringfleet_control::{Shape, TypedField};
 use ringfleet_records::{floats, names};
@@ -112,10 +113,13 @@ struct Group<'a> {
 }
 
 /// Finds a column for every field. `renames` has the names of those that are not named as their field.
+///
+/// Of the row's `defaults`, those remain that stand in for absent columns.
 pub(crate) fn bind<'a>(
     fields: &'a [Field],
     columns: &'a [Column<'a>],
     renames: &[(String, String)],
+    defaults: &mut Vec<(&str, Range<usize>, &[u8])>,
 ) -> Result<Vec<Binding<'a>>> {
     let spellings: Vec<_> = fields.iter().map(Field::spellings).collect();
     let is_spelt = |name: &str| spellings.iter().flatten().any(|(spelling, _)| spelling == name);
@@ -141,8 +145,11 @@ pub(crate) fn bind<'a>(
             Some((spelling, column)) => (spelling.clone(), named(column)),
             None => search(&named).or_else(|| search(&alike)).unwrap_or_else(|| (bare(own), Vec::new())),
         };
+        if !found.is_empty() || renamed.is_some() {
+            defaults.retain(|(_, place, _)| !place.contains(&field.offset));
+        }
         match found[..] {
-            [] => missing.push(renamed.map_or(name, |(_, column)| column.clone())),
+            [] => missing.push((field.offset, renamed.map_or(name, |(_, column)| column.clone()))),
             [at] => {
                 let group = groups.entry((at, name.clone())).or_insert_with(|| Group { name, fields: BTreeMap::new() });
                 group.fields.insert(index, field);
@@ -150,7 +157,10 @@ pub(crate) fn bind<'a>(
             [a, b, ..] => refuse!("arrays `{}` and `{}` both match `{name}`", columns[a].name, columns[b].name),
         }
     }
+    // Only an array says how many rows there are.
+    missing.retain(|(offset, _)| groups.is_empty() || !defaults.iter().any(|(_, place, _)| place.contains(offset)));
     if !missing.is_empty() {
+        let mut missing = Vec::from_iter(missing.into_iter().map(|(_, name)| name));
         missing.sort();
         missing.dedup();
         let (missing, found) = (names::list(&missing), columns.iter().map(|column| &column.name).collect::<Vec<_>>());

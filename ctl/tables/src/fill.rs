@@ -2,7 +2,7 @@
 
 use ringfleet_control::TypedField;
 use ringfleet_control::tables::TABLE_BYTES_MAX;
-use ringfleet_records::names;
+use ringfleet_records::{Layout, names};
 
 use crate::arrays::{Container, Source, label};
 use crate::element::Dtype;
@@ -13,12 +13,13 @@ use crate::fields::{self, Binding, Column, Field};
 pub(crate) fn rows(
     container: Container,
     source: &mut dyn Source,
-    (typed, row_bytes): (&[TypedField], usize),
+    (typed, layout): (&[TypedField], &Layout),
     renames: &[(String, String)],
 ) -> Result<(Vec<u8>, Vec<String>)> {
+    let (row_bytes, mut defaults) = (layout.bytes(), Vec::from_iter(layout.defaults()));
     let (arrays, fields) = (container.arrays(source)?, Field::all(typed, row_bytes)?);
     let columns = Column::all(&arrays);
-    let bindings = fields::bind(&fields, &columns, renames)?;
+    let bindings = fields::bind(&fields, &columns, renames, &mut defaults)?;
     let Some(first) = bindings.first() else { refuse!("the table has no fields") };
     if let Some(other) = bindings.iter().find(|other| other.rows != first.rows) {
         let (a, b) = (label(&first.column.name), label(&other.column.name));
@@ -27,6 +28,9 @@ pub(crate) fn rows(
     let (mut bytes, size) = (Vec::new(), first.rows.saturating_mul(row_bytes));
     reserve(&mut bytes, size)?;
     bytes.resize(size, 0);
+    for (_, place, default) in &defaults {
+        (0..first.rows).for_each(|row| bytes[row * row_bytes..][place.clone()].copy_from_slice(default));
+    }
 
     for array in &arrays {
         let own: Vec<_> = bindings.iter().filter(|binding| std::ptr::eq(binding.column.array, array)).collect();
@@ -43,7 +47,10 @@ pub(crate) fn rows(
     let is_unused = |column: &&Column<'_>| bindings.iter().all(|binding| binding.column.name != column.name);
     let unused: Vec<_> = columns.iter().filter(is_unused).map(|column| &column.name).collect();
     let warning = (!unused.is_empty()).then(|| format!("no field takes {}", names::list(&unused)));
-    Ok((bytes, warning.into_iter().collect()))
+    let absent = Vec::from_iter(defaults.iter().map(|(name, ..)| *name));
+    let absent =
+        (!absent.is_empty()).then(|| format!("no array {}, so every row gets its default", names::list(&absent)));
+    Ok((bytes, warning.into_iter().chain(absent).collect()))
 }
 
 /// Makes room for more bytes of a table.

@@ -176,12 +176,14 @@ fn of_arrays(
     if !options.defaults.is_empty() {
         refuse!("defaults apply to CSV, JSON Lines and Parquet, not to arrays");
     }
-    fill::rows(container, source, row(schema, options)?, &options.columns).map(Imported::of_rows)
+    let (fields, row_bytes) = row(schema, options)?;
+    let layout = Layout::of_row(fields, row_bytes, &schema.defaults);
+    fill::rows(container, source, (fields, &layout), &options.columns).map(Imported::of_rows)
 }
 
 fn of_rows(path: &Path, schema: &TableSchema, options: &ImportOptions) -> Result<Imported> {
     let (fields, row_bytes) = row(schema, options)?;
-    let mut encoder = Encoder::without_key(&Layout::of_row(fields, row_bytes)).map_err(of_records)?;
+    let mut encoder = Encoder::without_key(&Layout::of_row(fields, row_bytes, &schema.defaults)).map_err(of_records)?;
     for (field, column) in &options.columns {
         encoder.rename(field, column).map_err(of_records)?;
     }

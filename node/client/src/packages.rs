@@ -141,7 +141,9 @@ impl Client {
         (version.note, version.time_ms) = (new.note.to_owned(), self.env().wall_ms());
         let (name, tenant, package) =
             (new.name.to_owned(), new.tenant.map(str::to_owned), PackageBytes(new.package.into()));
-        let put = PackageVerb::Put { name, tenant, version, package, options: new.options };
+        let mut options = new.options;
+        options.has_row_defaults = ringfleet_describe::has_row_defaults(new.package);
+        let put = PackageVerb::Put { name, tenant, version, package, options };
         self.switch_type(new.name, put, set, patience).await
     }
 

@@ -123,6 +123,10 @@ wire! {
         /// Whether new sets may have other fields under a message's name and size, which a program with the old ones would misread.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub allow_misread: bool,
+        /// Whether the package has [`TableSchema::defaults`], which older nodes and coordinators would lose. The client sets it.
+        #[doc(hidden)]
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub has_row_defaults: bool,
     }
 }
 
@@ -272,6 +276,7 @@ impl PackageVerb {
     pub fn is_of_v5(&self) -> bool {
         matches!(self, Self::Deploy { .. } | Self::Cancel { .. })
             || self.switch().is_some_and(|(_, options)| options.recreate || !options.allow_tenants.is_empty())
+            || self.switch().is_some_and(|(_, options)| options.has_row_defaults)
             || self.switch().is_some_and(|(_, it)| !it.layouts.is_empty() || it.drop_messages || it.allow_misread)
     }
 

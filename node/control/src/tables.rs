@@ -3,6 +3,7 @@
 //! Uploads and switches are numbered by the log record that began them. The number of a switch is its *ticket*: nodes and devices name a
 //! loaded table by it, so a report about an earlier load of the same version is never mistaken for the current one.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use super::access::Verb;
@@ -20,6 +21,10 @@ pub const CHUNK_BYTES: u64 = 4 << 20;
 pub const NOTE_BYTES_MAX: usize = 200;
 /// The most bytes of the names of features and categories that all types of a node declare. A node with more cannot join.
 pub const FEATURE_BYTES_MAX: usize = 128 << 10;
+
+/// Why a package with [`TableSchema::defaults`] is refused beside older processes.
+#[doc(hidden)]
+pub const DEFAULTS_NEED_UPGRADE: &str = "the record of a shared table declares defaults, which need cluster rules 5; upgrade every coordinator and node, or remove them";
 
 /// A digest as [`TableVersion::digest`] has it.
 #[must_use]
@@ -75,6 +80,11 @@ wire! {
         /// The outputs of a model that has several.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub outputs: Option<u32>,
+        /// The defaults that a Python record declares for its columns and the members inside them, by path. Only from rules 5 on.
+        /// One has no bytes if actor types disagree on it.
+        #[doc(hidden)]
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub defaults: BTreeMap<String, Vec<u8>>,
     }
 }
 
@@ -95,7 +105,7 @@ impl TableSchema {
     #[doc(hidden)]
     #[must_use]
     pub fn new(name: String, layout_hash: u64, shape: TableShape) -> Self {
-        Self { name, layout_hash, shape, features: Vec::new(), outputs: None }
+        Self { name, layout_hash, shape, features: Vec::new(), outputs: None, defaults: BTreeMap::new() }
     }
 
     /// Adds what a handler declares about a model.

@@ -19,6 +19,9 @@ use ringfleet_ir::program::{Operand, Stmt, StmtKind, Value};
 pub use self::skipped::skipped_part;
 pub use self::succession::{Candidate, Successor};
 
+/// The functions that hold the defaults of rows, each with the path `TABLE:PATH`.
+const ROW_DEFAULT: &str = "table::default";
+
 /// The report of a linked or uploaded type.
 #[must_use]
 pub fn report_of(whole: &ActorType) -> TypeReport {
@@ -101,17 +104,23 @@ fn note_declarations(package: &Package, kind: &KindDescriptor, report: &mut Type
             }
         }
     });
-    for (path, default) in member_defaults(package, kind.name) {
+    for (path, default) in noted_defaults(package, &format!("{}::member", kind.name)) {
         // The mark keeps it apart from a flattened field's share in the default of a whole optional value.
         report.set_field_default(kind.name, &format!("*{path}"), default);
     }
 }
 
-/// The path and default of each member of an optional value, tuple or container that declares one.
+/// Whether these bytes are a package that declares a default for the rows of a table.
+#[must_use]
+pub fn has_row_defaults(package: &[u8]) -> bool {
+    Package::from_bytes(package).is_ok_and(|it| it.program.functions.iter().any(|it| it.name == ROW_DEFAULT))
+}
+
+/// The path and default in each function of this name. Nothing calls it, and it sets two variables: to the default, and to the path.
 ///
-/// Each is a function `MESSAGE::member` that nothing calls, and that sets two variables: to the default, and to the path.
-fn member_defaults<'a>(package: &'a Package, message: &str) -> Vec<(&'a str, &'a [u8])> {
-    let (program, name) = (&package.program, format!("{message}::member"));
+/// `MESSAGE::member` has those of the members of an optional value, tuple or container.
+fn noted_defaults<'a>(package: &'a Package, name: &str) -> Vec<(&'a str, &'a [u8])> {
+    let program = &package.program;
     let constant = |stmt: &Stmt| match stmt.kind {
         StmtKind::Set { value: Value::Use(Operand::Const(at)), .. } => Some(&program.consts[at as usize].bytes[..]),
         _ => None,
@@ -291,7 +300,7 @@ fn scalar(ty: &FieldType) -> Option<Scalar> {
     })
 }
 
-/// As [`schema`], with the values that the type's package declares for the enums of a row.
+/// As [`schema`], with what the type's package declares for a row: its defaults, and the values of its enums.
 #[must_use]
 pub fn schema_in(ty: &ActorType, table: &TableDescriptor) -> TableSchema {
     fn add_values(package: &Package, ty: &FieldType, shape: &mut Shape) {
@@ -313,6 +322,10 @@ pub fn schema_in(ty: &ActorType, table: &TableDescriptor) -> TableSchema {
         for (at, field) in fields.iter_mut().enumerate() {
             let own = if let FieldType::Struct(_, own) = row { own[at].ty } else { row };
             add_values(loaded.package(), &own, &mut field.shape);
+        }
+        let prefix = format!("{}:", table.name());
+        for (path, default) in noted_defaults(loaded.package(), ROW_DEFAULT) {
+            schema.defaults.extend(path.strip_prefix(&prefix).map(|path| (path.to_owned(), default.to_vec())));
         }
     }
     schema

@@ -11,6 +11,7 @@ use ringfleet_ir::package::{Package, changed_message};
 use ringfleet_proto::control::history::TypeHistory;
 use ringfleet_proto::control::layouts::MessageLayout;
 use ringfleet_proto::control::packages::{Description, HeldPackage, PackageBytes};
+use ringfleet_proto::control::tables::DEFAULTS_NEED_UPGRADE;
 use tokio::sync::mpsc;
 
 use super::history::{Archive, Switch, Version};
@@ -142,6 +143,10 @@ impl Load {
         let running = self.catalog.current(name).filter(|_| heir.is_none() && succession.is_some() && !is_current);
         if let Some(problem) = running.and_then(|old| changed_message(old.code.package(), code.package())) {
             return Err(problem.to_string());
+        }
+        // Without an inheritance, a coordinator or node is older. The defaults would then not be in every copy of the cluster's state.
+        if inheritance.is_none() && !is_current && ringfleet_describe::has_row_defaults(bytes) {
+            return Err(DEFAULTS_NEED_UPGRADE.to_owned());
         }
         let ty = ActorType::Loaded(code.clone());
         // Running actors keep their tables loaded.

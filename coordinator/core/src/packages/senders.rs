@@ -305,6 +305,9 @@ impl Packages {
         options: &ChangeOptions,
         cx: &Context<'_>,
     ) -> Result<Option<Inheritance>, Refusal> {
+        if options.has_row_defaults {
+            cx.placement.members().check_implemented("a default of a table's row", Rules::V5, cx.rules)?;
+        }
         if let Err(refusal) =
             cx.placement.members().check_implemented("an earlier layout of a message", Rules::V5, cx.rules)
         {

@@ -30,11 +30,18 @@ impl Tables {
         let mut info = TableInfo::default();
         info.name = name.to_owned();
         info.schema = table_schema(placement, name).cloned();
-        // A model with several outputs has an encoding of its own, so all nodes must be able to load it.
         if let Some(schema) = &mut info.schema {
-            let others = declared_tables(placement, tenant_of(name))
-                .filter(|(_, it)| it.name == schema.name && it.layout_hash == schema.layout_hash);
-            schema.outputs = others.map(|(_, it)| it.outputs).min().flatten();
+            let others = declared_tables(placement, tenant_of(name)).map(|(_, it)| it);
+            let others =
+                Vec::from_iter(others.filter(|it| it.name == schema.name && it.layout_hash == schema.layout_hash));
+            // A model with several outputs has an encoding of its own, so all nodes must be able to load it.
+            schema.outputs = others.iter().map(|it| it.outputs).min().flatten();
+            for (path, default) in others.iter().flat_map(|it| &it.defaults) {
+                let known = schema.defaults.entry(path.clone()).or_insert_with(|| default.clone());
+                if known != default {
+                    known.clear();
+                }
+            }
         }
         info.version = table.current.map_or(0, |current| current.version);
         info.versions = table.versions.clone();

@@ -32,7 +32,7 @@ fn dict(key: Shape, value: Shape) -> Shape {
 
 fn layout_of(members: &[(&str, Shape)]) -> Layout {
     let Shape::Struct { bytes, fields } = record(8, members) else { unreachable!() };
-    Layout::of_row(&fields, bytes.into())
+    Layout::of_row(&fields, bytes.into(), &Default::default())
 }
 
 /// A layout with every kind of value, and rows of it as JSON. Their times are in UTC, since Avro and Protobuf keep no offset.

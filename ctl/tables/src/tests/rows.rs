@@ -193,3 +193,27 @@ fn a_blank_line_does_not_silently_move_the_rows_after_it() {
     assert_eq!(warnings("a,b,note\r\n1,2,\"x\r\ny\"\r\n3,4,\r\n"), "");
     assert!(warnings("a,b\n1,2\n,\n3,4\n").starts_with("line 3 is blank"));
 }
+
+#[test]
+fn a_declared_default_fills_what_is_absent_unless_readers_disagree_on_it() {
+    let mut schema = schema(8, &[("id", 0, F32), ("at", 4, record(4, "x", F32))]);
+    schema.defaults.insert("at.x".to_owned(), 0.5_f32.to_le_bytes().to_vec());
+    let row = |x: f32| [7_f32.to_le_bytes(), x.to_le_bytes()].concat();
+    let mut ids = safetensors("F32", 0, &[("id", &[1])]);
+    ids.truncate(ids.len() - 4);
+    ids.extend(7_f32.to_le_bytes());
+    let files: [&[u8]; 4] = [b"id,at.x\n7,\n", b"id,other\n7,1\n", br#"{"id":7,"at":{"x":null}}"#, &ids];
+    for file in files {
+        assert_eq!(import(file, &schema).unwrap().bytes(), row(0.5));
+    }
+    assert_eq!(import(&ids, &schema).unwrap().warnings(), ["no array `at.x`, so every row gets its default"]);
+    let renamed = ImportOptions { columns: vec![("at.x".to_owned(), "east".to_owned())], ..ImportOptions::default() };
+    assert!(import_bytes(&ids, &schema, &renamed).unwrap_err().to_string().contains("no array `east`"));
+
+    schema.defaults.insert("at.x".to_owned(), Vec::new());
+    for (file, cause) in files.into_iter().zip(["different defaults"; 3].into_iter().chain(["no array `at.x`"])) {
+        let error = import(file, &schema).unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+    assert_eq!(import("id,at.x\n7,2\n", &schema).unwrap().bytes(), row(2.0));
+}

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_proto::control::packages::{PackageVerb, TypePhase};
+use ringfleet_proto::control::tables::DEFAULTS_NEED_UPGRADE;
 use ringfleet_proto::control::{Refusal, RefusalCode, SetDefinition};
 
 use super::TypeError;
@@ -59,6 +60,10 @@ impl Client {
         let is_outdated = |it: &Refusal| it.code == RefusalCode::UpgradeRequired || it.message == UNKNOWN_VERB;
         let is_dry_run = change.switch().is_some_and(|(_, options)| options.dry_run);
         let version = if refusal(&accepted).is_some_and(is_outdated) {
+            if change.switch().is_some_and(|(_, options)| options.has_row_defaults) {
+                let refusal = Refusal::new(RefusalCode::UpgradeRequired, DEFAULTS_NEED_UPGRADE);
+                return Err(CallError::Refused(refusal).into());
+            }
             self.switch_in_steps(name, change, set, patience).await?
         } else {
             self.await_type(name, accepted?, patience).await?

@@ -165,6 +165,9 @@ def _build(cls: type, facts: ClassFacts) -> bytes:
             program.add_defaults(handler.message, value, is_declared)
         for member in _member_defaults(record_type(handler.message), (), is_inside=False):
             program.add_member_default(handler.message, *member)
+    for table in _tables_and_models(program):
+        for column in _row_defaults(context.row_type(table)) if isinstance(table, SharedTable) else ():
+            program.add_row_default(table.name, *column)
     _add_enum_values(program)
     tables = [_table(program, it) for it in _tables_and_models(program)]
     rows = [it.row for it in program.named if isinstance(it, SharedTable) and declaration(it.row)]
@@ -270,6 +273,30 @@ def _member_defaults(ty: Layout, path: tuple[str, ...], is_inside: bool) -> Iter
             if is_inside and (default := _default(it, field)):
                 yield ".".join(own), field, default
             yield from _member_defaults(field, own, is_inside)
+
+
+def _row_defaults(
+    ty: Layout, path: tuple[str, ...] = (), outer: bytes | None = None
+) -> Iterator[tuple[str, Layout, bytes]]:
+    """Yields the path, type and default of each column of a row, and of the members inside the columns.
+
+    `outer` is this part's share of the outermost declared default, and empty if that is no constant.
+    """
+    if type(ty) is RecordType:
+        for it in dataclasses.fields(ty.cls):
+            field, start, own = ty.fields[it.name], ty.offset(it.name), None
+            if outer is not None:
+                own = outer[start : start + size(field)]
+            elif default_of(it) is not dataclasses.MISSING:
+                own = _default(it, field) or b""
+            yield from _row_defaults(field, (*path, it.name), own)
+    elif isinstance(ty, Composite) and not path:
+        for name, part in ty.fields.items():
+            yield from _row_defaults(part, (name,))
+    else:
+        if outer:
+            yield ".".join(path), ty, outer
+        yield from _member_defaults(ty, path or ("value",), is_inside=False)
 
 
 def _add_enum_values(program: Program) -> None:

@@ -156,6 +156,10 @@ class Program:
         """Adds the default of a member, which no one value of its message can hold."""
         self._add_note(f"{cls.__name__}::member", Const(ty, value), path.encode())
 
+    def add_row_default(self, table: str, path: str, ty: Layout, value: bytes) -> None:
+        """Adds the default of a table's column, or of a member inside one."""
+        self._add_note("table::default", Const(ty, value), f"{table}:{path}".encode())
+
     def add_values(self, ty: EnumType, values: list[str]) -> None:
         """Adds the values that an enum's members declare."""
         texts = b"".join(it.encode(errors="replace") + b"\xff" for it in values)

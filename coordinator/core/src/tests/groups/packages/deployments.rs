@@ -305,3 +305,28 @@ fn the_refusal_of_a_new_set_names_no_set_of_another_tenant() {
         assert_eq!((said.contains("secret"), said.contains("another tenant")), (is_named, !is_named), "{said}");
     }
 }
+
+#[test]
+fn defaults_of_rows_wait_for_every_node_and_outlast_a_snapshot() {
+    let mut fleet = Fleet::deploying();
+    let outcome = fleet.try_deploy(2, |options| options.has_row_defaults = true, None);
+    assert!(outcome.to_string().contains("needs every node upgraded"), "{outcome}");
+    for node in 1..=2 {
+        fleet.run(PlacementCommand::Implements { incarnation: fleet.incarnation(node), rules: 5 });
+    }
+    let mut declare = |name: &str, defaults: &[(&str, u8)]| {
+        let mut schema = TableSchema::new("rules".into(), 1, TableShape::Rows { row_bytes: 8, fields: Vec::new() });
+        schema.defaults.extend(defaults.iter().map(|(path, byte)| ((*path).to_owned(), vec![*byte])));
+        let (ticket, description) =
+            (fleet.upload_type(name, 2), Description { tables: vec![schema], ..described(name, 2, 1) });
+        fleet.reach(&[1, 2], ticket, &Progress::Loaded, &description);
+        fleet.reload();
+        let schema = fleet.cluster.state.table_infos(Some("rules")).remove(0).schema.unwrap();
+        format!("{:?}", schema.defaults)
+    };
+    assert_eq!(declare("a", &[("fee", 1), ("tax", 2)]), r#"{"fee": [1], "tax": [2]}"#);
+    assert_eq!(declare("b", &[]), r#"{"fee": [1], "tax": [2]}"#);
+    assert_eq!(declare("c", &[("fee", 1), ("tax", 3), ("tip", 4)]), r#"{"fee": [1], "tax": [], "tip": [4]}"#);
+    let outcome = fleet.try_deploy(2, |options| options.has_row_defaults = true, None);
+    assert!(matches!(outcome, Outcome::Requested { .. }), "{outcome}");
+}
