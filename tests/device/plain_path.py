@@ -212,6 +212,20 @@ def disassemble(cubin: bytes) -> str:
         return subprocess.run(["nvdisasm", "-c", "-gi", file.name], check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
+def compile_folder(folder: Path) -> tuple[str, str, dict[str, str]]:
+    """Compiles what `ringfleet codegen` wrote. Returns the SASS, the report of ptxas and the headers."""
+    if not shutil.which("nvdisasm"):
+        sys.exit("nvdisasm is not on the PATH (pip install nvidia-cuda-nvdisasm)")
+    try:
+        options = [option for option in (folder / "sm_90.options").read_text().split() if not option.startswith("-I")]
+        headers = SYSTEM_HEADERS | {file.name: file.read_text() for file in (folder / "include").iterdir()}
+        source = (folder / MAIN).read_text()
+    except OSError as error:
+        sys.exit(f"{folder} is not the output of `ringfleet codegen TYPE --arch sm_90`: {error}")
+    cubin, log = compile_unit(source, headers, list(dict.fromkeys(options + NVRTC_OPTIONS)))
+    return disassemble(cubin), log, headers
+
+
 def report_loop(kernel: Kernel, name: str, landmarks: Iterable[Landmark], lists: bool) -> None:
     steps = [kernel.find(landmark) for landmark in landmarks]
     loop, entries = kernel.innermost_loop(steps)
@@ -234,15 +248,7 @@ def main() -> None:
     parser.add_argument("dir", type=Path, help="the folder that `ringfleet codegen` wrote")
     parser.add_argument("--list", action="store_true", help="also print the local accesses of call-free passes, with their source lines")
     args = parser.parse_args()
-    if not shutil.which("nvdisasm"):
-        sys.exit("nvdisasm is not on the PATH (pip install nvidia-cuda-nvdisasm)")
-    try:
-        options = [option for option in (args.dir / "sm_90.options").read_text().split() if not option.startswith("-I")]
-        headers = SYSTEM_HEADERS | {file.name: file.read_text() for file in (args.dir / "include").iterdir()}
-        source = (args.dir / MAIN).read_text()
-    except OSError as error:
-        sys.exit(f"{args.dir} is not the output of `ringfleet codegen hop --arch sm_90`: {error}")
-    cubin, log = compile_unit(source, headers, list(dict.fromkeys(options + NVRTC_OPTIONS)))
+    sass, log, headers = compile_folder(args.dir)
 
     def figures(unit: str) -> list[int]:
         return [int(number) for number in re.findall(rf"(\d+) {unit}", log)]
@@ -251,7 +257,7 @@ def main() -> None:
     print("stack_bytes", max(figures("bytes (?:stack frame|cumulative stack)")))
     print("spill_store_bytes", sum(figures("bytes spill stores")))
     print("spill_load_bytes", sum(figures("bytes spill loads")))
-    kernel = Kernel(disassemble(cubin), headers)
+    kernel = Kernel(sass, headers)
     report_loop(kernel, "message", MESSAGE, args.list)
     report_loop(kernel, "round", ROUND, args.list)
 
