@@ -7,7 +7,8 @@ The kernel must have one type, whose handlers add `f64` values. Needs what plain
 
     record    what `run_actor` loads of a record before it calls a handler
     handlers  all their instructions
-    path      the shortest pass through the loop of a message that calls nothing
+    saving    the copy that a set with `on_failure: skip` goes back to
+    forced    the part of that copy which lies on the shortest pass through the loop of a message
     object    all instructions, if DIR holds the handlers of a linked kernel
 """
 
@@ -19,6 +20,7 @@ from pathlib import Path
 from plain_path import Instruction, Kernel, Landmark, compile_folder, parse
 
 LOAD_RECORD = Landmark("run.cuh", "r.words[w] = memory[w];", "LD")
+SAVE_STATE = Landmark("run.cuh", "copy_words<SAVED_WORDS>(saved,", "LD")
 HANDLE = Landmark("run.cuh", "Held<A>::handle(", "DADD")
 STORE_RECORD = Landmark("run.cuh", "memory[w] = r.words[w];", "ST")
 # A record's address is generic, so LD and ST reach it.
@@ -37,14 +39,15 @@ def report(name: str, code: Iterable[Instruction]) -> None:
 
 
 def report_kernel(kernel: Kernel) -> None:
-    lines = kernel.sources["run.cuh"].splitlines()
-    for name, landmark in ("record", LOAD_RECORD), ("handlers", HANDLE):
-        places = {(landmark.file, number) for number, line in enumerate(lines, 1) if landmark.text in line}
-        report(name, (instruction for instruction in kernel.code if places.intersection(instruction.frames)))
+    def from_line(landmark: Landmark, places: Iterable[int]) -> list[Instruction]:
+        lines = enumerate(kernel.sources[landmark.file].splitlines(), 1)
+        frames = {(landmark.file, number) for number, line in lines if landmark.text in line}
+        return [kernel.code[at] for at in places if frames.intersection(kernel.code[at].frames)]
+
+    for name, landmark in ("record", LOAD_RECORD), ("handlers", HANDLE), ("saving", SAVE_STATE):
+        report(name, from_line(landmark, range(len(kernel.code))))
     steps = [kernel.find(landmark) for landmark in (LOAD_RECORD, HANDLE, STORE_RECORD)]
-    loop, entries = kernel.innermost_loop(steps)
-    without_calls = {at for at in loop if not kernel.code[at].always_calls()}
-    report("path", (kernel.code[at] for at in kernel.shortest_pass(steps, without_calls, entries)))
+    report("forced", from_line(SAVE_STATE, kernel.shortest_pass(steps, *kernel.innermost_loop(steps))))
 
 
 def main() -> None:

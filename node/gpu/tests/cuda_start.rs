@@ -418,7 +418,8 @@ fn full_emulator_linked_kernels_conform() {
     const INLINED_ONLY: [&str; 5] = ["::bulk::", "::wide::", "::profile::", "::hot::", "::a_hot_actors_"];
     let mut runs = emulated::planned("conformance::", "full_emulator");
     runs.iter_mut().for_each(|run| run.tests.retain(|test| !INLINED_ONLY.iter().any(|part| test.contains(part))));
-    runs.retain(|run| run.gpus == 1 && !run.tests.is_empty());
+    let is_safe = |run: &emulated::Run| run.variables.iter().any(|(name, _)| name == emulated::SAFE_MODE.0);
+    runs.retain(|run| run.gpus == 1 && !run.tests.is_empty() && !is_safe(run));
     assert!(runs.len() >= 10, "{runs:?}");
     let node = Node::new("conform");
     node.1.set(NO_OPTIMISED);

@@ -28,6 +28,8 @@ pub enum Needs {
     HotPath,
     /// CPU workers, or a GPU that is not in safe mode.
     Shadows,
+    /// A GPU that is not in safe mode.
+    LongRuns,
     /// A GPU whose workers steal.
     Stealing,
     /// A group of GPUs.
@@ -158,6 +160,15 @@ pub const PATHS: &[Path] = &[
         chain: None,
     },
     Path {
+        name: "long-runs",
+        needs: Needs::LongRuns,
+        evidence: "slots of long replies in packed runs",
+        scale_max: 16,
+        sets: |_| vec![Set::dense::<Courier>(2, 256)],
+        lap: messages::long_runs,
+        chain: None,
+    },
+    Path {
         name: "timers",
         needs: Needs::Nothing,
         evidence: "timers fired",
@@ -210,6 +221,15 @@ pub const PATHS: &[Path] = &[
         sets: |workers| vec![Set::uploaded(workers, 64)],
         lap: python::payments,
         chain: Some(python::spree),
+    },
+    Path {
+        name: "undo",
+        needs: Needs::Nothing,
+        evidence: "changes of a large state undone",
+        scale_max: 16,
+        sets: |_| vec![Set { restart: RestartMode::Skip { topic: 1 }, ..Set::uploaded(2, 64) }],
+        lap: python::undo,
+        chain: None,
     },
     Path {
         name: "shadows",

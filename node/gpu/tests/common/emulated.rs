@@ -24,6 +24,8 @@ pub const SEED: &str = "RINGFLEET_SEED";
 const DEFAULT_SEED: &str = "1";
 /// Builds device code with sanitizers, and with a yield at every access to shared memory.
 pub const CHECKED: (&str, &str) = ("RINGFLEET_EMULATED_BUILD", "checked");
+/// Starts the GPUs in safe mode, whose kernels are neither linked nor optimised.
+pub const SAFE_MODE: (&str, &str) = ("RINGFLEET_GPU_SAFE_MODE", "on");
 /// Makes the GPUs T4s, with the oldest driver that is supported.
 pub const T4: [(&str, &str); 2] = [("RINGFLEET_EMULATED_MODEL", "t4"), ("RINGFLEET_EMULATED_DRIVER", "12000")];
 /// Is set in a run whose GPUs never get an optimised kernel.

@@ -10,6 +10,8 @@ mod growth;
 mod hand_back;
 mod hot;
 mod import;
+mod large;
+mod long_runs;
 mod profile;
 mod readers;
 mod rig;
@@ -58,7 +60,9 @@ fn types() -> Vec<&'static TypeDescriptor> {
         hot::LargeMeter,
         tenants::Stranger,
         skip::Till,
-        skip::Archive
+        skip::Archive,
+        large::Sheet,
+        long_runs::Mirror
     ]
 }
 

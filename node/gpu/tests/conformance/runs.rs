@@ -14,19 +14,19 @@ use super::{digest, note, rigs, rigs_with};
 use crate::emulated;
 
 /// The messages as a client's run for one shard.
-fn run(set: Set, index: u16, messages: &[Envelope]) -> Run {
+pub(super) fn run(set: Set, index: u16, messages: &[Envelope]) -> Run {
     let (shard, flags) = (set.shard(index), Flags::ASK);
     let keys = ShardKeys::new(set.keys, set.shards, shard.index);
     Run::of(messages).guarded(Guard { shard, keys, flags, is_client: true })
 }
 
-fn keys_of(set: Set, index: u16, count: usize) -> Vec<u64> {
+pub(super) fn keys_of(set: Set, index: u16, count: usize) -> Vec<u64> {
     let candidates =
         (0..).map(|at| if let KeySpace::Dense { count } = set.keys { mix64(at) % count } else { mix64(at) });
     candidates.filter(|key| set.keys.shard_of(set.shards, *key) == Some(set.shard(index).index)).take(count).collect()
 }
 
-fn push(rig: &mut Rig, mut queue: Queue) {
+pub(super) fn push(rig: &mut Rig, mut queue: Queue) {
     rig.pushed += queue.len() as u64;
     rig.until("room for the runs", |rig| {
         rig.device.push_queue(&mut queue);

@@ -140,7 +140,7 @@ fn uploaded(set: SetId, package: &[u8], code: Arc<Loaded>) -> Rig {
     rig
 }
 
-fn await_optimised(rig: &mut Rig) {
+pub(super) fn await_optimised(rig: &mut Rig) {
     if std::env::var_os(emulated::STAYS_LINKED).is_some() {
         return;
     }

@@ -1,8 +1,9 @@
 //! The paths that messages take.
 
+use ringfleet_abi::hash::mix64;
 use ringfleet_abi::{Envelope, Flags, WorkerIndex};
 use ringfleet_probes::clerk::{Scatter, Tick};
-use ringfleet_probes::courier::{Announce, Collect, Letter};
+use ringfleet_probes::courier::{Announce, Collect, Letter, Note};
 use ringfleet_probes::relay::{Add, Divide, Hop, Mark, Read, Stream};
 use ringfleet_runs::{Guard, Queue, Run, ShardKeys};
 
@@ -45,16 +46,18 @@ pub(super) fn hop(set: Set, slots: &mut Vec<Envelope>, key: u64, seed: u64, step
     set.tell(slots, key, &Hop { seed, keys: set.count() as u32, ttl: steps - 1 });
 }
 
-pub(super) fn runs(rig: &mut Rig<'_>, lap: Lap<'_>) -> Step<u64> {
+/// Sends each shard `N` runs in each round, for which `add` makes the messages of one key from some bits. Returns the slots that have left packed.
+fn send_runs<const N: usize>(
+    rig: &mut Rig<'_>,
+    lap: Lap<'_>,
+    add: impl Fn(&mut [Vec<Envelope>; N], u64, u64),
+) -> Step<u64> {
     let (set, mut queue) = (lap.sets[0], Queue::default());
     let keys = set.count() / u64::from(set.shards);
     for (round, shard) in (0..lap.scale).flat_map(|round| set.all_shards().map(move |shard| (round, shard))) {
-        let (mut marks, mut reads, first) = (Vec::new(), Vec::new(), u64::from(shard.index.0) * keys);
-        for key in first..first + keys {
-            set.tell(&mut marks, key, &Mark { value: lap.bits(round << 20 | key) });
-            set.ask(&mut reads, key, &Read {});
-        }
-        for slots in [marks, reads] {
+        let (mut runs, first) = ([const { Vec::new() }; N], u64::from(shard.index.0) * keys);
+        (first..first + keys).for_each(|key| add(&mut runs, key, lap.bits(round << 20 | key)));
+        for slots in runs {
             let keys = ShardKeys::new(set.keys, set.shards, shard.index);
             queue.push_run(Run::of(&slots).guarded(Guard { shard, keys, flags: Flags::ASK, is_client: true }));
         }
@@ -63,6 +66,25 @@ pub(super) fn runs(rig: &mut Rig<'_>, lap: Lap<'_>) -> Step<u64> {
     rig.settle_with(0)?;
     rig.commit()?;
     Ok(rig.packed)
+}
+
+pub(super) fn runs(rig: &mut Rig<'_>, lap: Lap<'_>) -> Step<u64> {
+    let set = lap.sets[0];
+    send_runs(rig, lap, |[marks, reads], key, value| {
+        set.tell(marks, key, &Mark { value });
+        set.ask(reads, key, &Read {});
+    })
+}
+
+/// Runs of 40 and of 512 bytes come in. Every reply has 512 bytes, and depends on all of them.
+pub(super) fn long_runs(rig: &mut Rig<'_>, lap: Lap<'_>) -> Step<u64> {
+    let set = lap.sets[0];
+    send_runs(rig, lap, |[notes, letters, collects], key, seed| {
+        let word = |at: usize| mix64(seed ^ at as u64);
+        set.tell(notes, key, &Note { words: std::array::from_fn(word) });
+        set.tell(letters, key, &Letter { words: std::array::from_fn(word) });
+        set.ask(collects, key, &Collect {});
+    })
 }
 
 /// Each actor of the first shard streams to one of the second, whose route is held.

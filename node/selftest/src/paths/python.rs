@@ -1,6 +1,6 @@
-//! The path of an actor that was written in Python and uploaded, with windows and a model.
+//! The paths of an actor that was written in Python and uploaded, with windows and a model.
 
-use ringfleet_abi::Envelope;
+use ringfleet_abi::{DeadReason, Envelope};
 
 use super::Lap;
 use crate::card::{Pay, Spree};
@@ -17,10 +17,15 @@ const PAYMENTS: u64 = 8;
 /// The event time that one lap spans. Windows slide within it, and its last payments may be too old.
 const LAP_MS: u64 = 150 * MINUTE_MS;
 
+fn bind_model(rig: &mut Rig<'_>, lap: Lap<'_>) -> Step {
+    let set = lap.sets[0];
+    rig.bind(set, &set.actor_type().tables()[0], lap.number + 1, bytemuck::cast_slice(&forest(lap.bits(0))))
+}
+
 /// Clients pay, out of order by up to 100 minutes. Then each card of the first half pays at one of the second.
 pub(super) fn payments(rig: &mut Rig<'_>, lap: Lap<'_>) -> Step<u64> {
     let (set, keys, rounds) = (lap.sets[0], lap.sets[0].count(), PAYMENTS * lap.scale);
-    rig.bind(set, &set.actor_type().tables()[0], lap.number + 1, bytemuck::cast_slice(&forest(lap.bits(0))))?;
+    bind_model(rig, lap)?;
 
     let (began_ms, mut slots) = (FIRST_MS + u64::from(lap.number) * LAP_MS, Vec::new());
     for at in 0..keys * rounds {
@@ -38,6 +43,21 @@ pub(super) fn payments(rig: &mut Rig<'_>, lap: Lap<'_>) -> Step<u64> {
     rig.run(slots)?;
     // A handler that faults on both devices gives equal results too.
     Ok(if rig.counters.failures == 0 { rig.counters.handled } else { 0 })
+}
+
+/// A spree among no keys divides by zero after it has changed every window, on a GPU in place. Every fourth card gets no other message.
+pub(super) fn undo(rig: &mut Rig<'_>, lap: Lap<'_>) -> Step<u64> {
+    let (set, keys, rounds) = (lap.sets[0], lap.sets[0].count(), PAYMENTS * lap.scale);
+    bind_model(rig, lap)?;
+
+    let (began_ms, mut slots) = (FIRST_MS + u64::from(lap.number) * LAP_MS, Vec::new());
+    for at in 0..keys * rounds {
+        let (seed, key, at_ms) = (lap.bits(at), at % keys, began_ms + at / keys * LAP_MS / rounds);
+        let is_bad = key.is_multiple_of(4) || seed.is_multiple_of(4);
+        set.tell(&mut slots, key, &Spree { seed, at_ms, keys: 0, left: is_bad.into() });
+    }
+    rig.run(slots)?;
+    Ok(rig.counters.dead[DeadReason::HandlerFailed as usize])
 }
 
 /// A chain of payments. It begins later than any lap, and than any shorter chain ends.
