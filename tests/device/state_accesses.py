@@ -22,7 +22,6 @@ from plain_path import Instruction, Kernel, Landmark, compile_folder, parse
 LOAD_RECORD = Landmark("run.cuh", "r.words[w] = memory[w];", "LD")
 SAVE_STATE = Landmark("run.cuh", "copy_words<SAVED_WORDS>(saved,", "LD")
 HANDLE = Landmark("run.cuh", "Held<A>::handle(", "DADD")
-STORE_RECORD = Landmark("run.cuh", "memory[w] = r.words[w];", "ST")
 # A record's address is generic, so LD and ST reach it.
 ACCESSES = {"memory_loads": ("LD", "LDG"), "memory_stores": ("ST", "STG"), "stack_loads": ("LDL",), "stack_stores": ("STL",)}
 
@@ -46,7 +45,7 @@ def report_kernel(kernel: Kernel) -> None:
 
     for name, landmark in ("record", LOAD_RECORD), ("handlers", HANDLE), ("saving", SAVE_STATE):
         report(name, from_line(landmark, range(len(kernel.code))))
-    steps = [kernel.find(landmark) for landmark in (LOAD_RECORD, HANDLE, STORE_RECORD)]
+    steps = [kernel.find(landmark) for landmark in (LOAD_RECORD, HANDLE)]
     report("forced", from_line(SAVE_STATE, kernel.shortest_pass(steps, *kernel.innermost_loop(steps))))
 
 

@@ -124,7 +124,9 @@ impl SelfTest {
         let is_gpu = self.gpus() > 0;
         let is_safe = || std::env::var_os("RINGFLEET_GPU_SAFE_MODE").is_some_and(|value| value == "on");
         Ok(match needs {
-            Needs::Gpu | Needs::LongRuns | Needs::Stealing | Needs::Group if !is_gpu => Some("only GPUs have this path"),
+            Needs::Gpu | Needs::LongRuns | Needs::Stealing | Needs::Group if !is_gpu => {
+                Some("only GPUs have this path")
+            }
             Needs::Stealing if !sharing::steals()? => Some("stealing is turned off"),
             Needs::HotPath if is_gpu && !types::wants_hot_path()? => Some("the hot path is turned off"),
             Needs::Shadows if is_gpu && is_safe() => Some("safe mode takes no shadows"),

@@ -66,7 +66,8 @@ fn post_lap(rig: &mut Rig, set: Set, lap: u64) -> States {
     let mut states = States::new();
     for index in 0..set.shards {
         let contents = rig.snapshot(set.shard(index)).read().expect("whole");
-        let words = |state: &[u8]| state.chunks(8).take(1 + CELLS).map(bytemuck::pod_read_unaligned).collect();
+        let words =
+            |state: &[u8]| Vec::from_iter(state.chunks(8).take(1 + CELLS).map(bytemuck::pod_read_unaligned::<u64>));
         states.extend(contents.actors().map(|(actor, state)| (actor.key, words(state))));
     }
     states
@@ -75,7 +76,8 @@ fn post_lap(rig: &mut Rig, set: Set, lap: u64) -> States {
 #[test]
 fn a_fault_leaves_the_same_state_on_every_device() {
     // How many words the fault of a new actor leaves changed. A skipped message activates none.
-    let policies = [(RestartMode::Stop, Some(1)), (RestartMode::Restart, Some(0)), (RestartMode::Skip { topic: 1 }, None)];
+    let policies =
+        [(RestartMode::Stop, Some(1)), (RestartMode::Restart, Some(0)), (RestartMode::Skip { topic: 1 }, None)];
     for (restart, changed) in policies {
         let mut reference = None;
         for mut rig in rigs() {

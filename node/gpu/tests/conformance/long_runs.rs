@@ -135,7 +135,8 @@ fn is_safe() -> bool {
 #[test]
 fn long_messages_of_any_size_enter_and_leave_in_runs() {
     // The larger runs take several slots of the host's ring, and the replies wrap around the egress.
-    let runs = Vec::from_iter([1, 5, 32, 33, 400].into_iter().flat_map(|count| [33, 64, 83, 512].map(|size| (size, count))));
+    let runs =
+        Vec::from_iter([1, 5, 32, 33, 400].into_iter().flat_map(|count| [33, 64, 83, 512].map(|size| (size, count))));
     // Target columns of 2, 4 and 8 bytes.
     for space in [KeySpace::Dense { count: 1_000 }, KeySpace::Dense { count: 140_000 }, KeySpace::Hashed] {
         for (at, mut rig) in rigs_with(CpuDeviceConfig::DEFAULT).enumerate() {
