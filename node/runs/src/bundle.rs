@@ -7,13 +7,16 @@
 //!   directory   16 bytes for each run: class and id of its destination, its first row, its rows
 //!   columns     of all rows, with the layout and the base that the marker states
 //! ```
+//! Its rows are slots. If some are of long messages, the host makes long runs of them.
 
 use std::ops::Range;
 
 use ringfleet_abi::envelope::FLAGS_SHIFT;
+use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::{Envelope, Flags, SessionId, SetId, ShardId};
 
-use crate::{Block, Buffer, Layout, Run, is_simple};
+use crate::long::FOLLOWING_BITS;
+use crate::{Block, Buffer, Column, Layout, Run, Sorter, begins_long, is_simple};
 
 /// The kind of a marker. No status has this code.
 const KIND_BUNDLE: u16 = u16::MAX;
@@ -41,11 +44,11 @@ pub enum Destination {
 }
 
 impl Destination {
-    /// The destination of an ordinary one-slot message, and the key that its target's is stored as an offset from. `shard_of`
+    /// The destination of the ordinary message that begins with this slot, and the key that its target's is stored as an offset from. `shard_of`
     /// answers for a message to an actor.
     #[inline(always)]
     pub fn of(envelope: &Envelope, shard_of: impl FnOnce() -> Option<(ShardId, u64)>) -> Option<(Self, u64)> {
-        if !is_simple(envelope) {
+        if !is_simple(envelope) && !begins_long(envelope) {
             return None;
         }
         if envelope.to_set != SetId::CLIENT.0 {
@@ -55,6 +58,15 @@ impl Destination {
             (0, false) => Some((Self::Topic(envelope.to_key as u32), envelope.to_key)),
             (session @ 1.., true) => Some((Self::Session(SessionId(session)), u64::from(session) << 32)),
             _ => None,
+        }
+    }
+
+    /// The key that those of its targets are offsets from, if the shard's first is not known.
+    fn base_key(self) -> u64 {
+        match self {
+            Self::Shard(_) | Self::Set(_) => 0,
+            Self::Session(session) => u64::from(session.0) << 32,
+            Self::Topic(tag) => tag.into(),
         }
     }
 
@@ -79,14 +91,14 @@ impl Destination {
     }
 }
 
-/// One run for each destination.
+/// One run for each destination, or several in their order if its messages differ in shape.
 #[derive(Clone, Debug)]
 pub struct Bundle {
     /// What the runs lie in.
     pub buffer: Buffer,
     /// The runs, none of them empty.
     pub runs: Vec<(Destination, Run)>,
-    /// The messages of all runs.
+    /// The slots of all runs.
     pub messages: usize,
 }
 
@@ -97,7 +109,7 @@ impl Bundle {
         Envelope { to_key: self.messages as u64, kind: KIND_BUNDLE, bits: MARKER_BITS, ..Envelope::default() }
     }
 
-    /// The messages that an envelope stands for, if it is a marker.
+    /// The slots that an envelope stands for, if it is a marker.
     #[inline]
     #[must_use]
     pub fn messages_of(envelope: &Envelope) -> Option<usize> {
@@ -111,7 +123,7 @@ impl Bundle {
         Some(runs * size_of::<Listed>() + messages * layout.row_bytes())
     }
 
-    /// Reads what a GPU has written. `None` unless the directory gives each row to exactly one run.
+    /// Reads what a GPU has written. `None` unless the directory gives each row to exactly one run, and each long message is whole.
     #[must_use]
     pub fn decode(marker: &Envelope, bytes: Vec<u8>) -> Option<Self> {
         let ((messages, runs, layout), buffer) = (shape(marker)?, Buffer::new(bytes));
@@ -135,9 +147,37 @@ impl Bundle {
                 None => ranges.push((destination, range)),
             }
         }
+        if end != messages {
+            return None;
+        }
+        if has_long_messages(&block) {
+            return Self::with_long(&block, &ranges);
+        }
         let runs = ranges.into_iter().map(|(to, range)| (to, Run::new(&buffer, &block, range))).collect();
-        (end == messages).then(|| Self { buffer: buffer.clone(), runs, messages })
+        Some(Self { buffer: buffer.clone(), runs, messages })
     }
+
+    /// Packs a GPU's slots anew. `ranges` covers them in order.
+    fn with_long(block: &Block<'_>, mut ranges: &[(Destination, Range<usize>)]) -> Option<Self> {
+        let mut expanded = vec![Envelope::default(); block.slots()];
+        block.expand(0, &mut expanded);
+        let slots: Vec<&Envelope> = expanded.iter().collect();
+        Sorter::default().sort_with_long(&slots, slots.len(), |at| {
+            while ranges.first()?.1.end <= at {
+                ranges = &ranges[1..];
+            }
+            Some((ranges[0].0, ranges[0].0.base_key()))
+        })
+    }
+}
+
+/// Whether slots follow one of a GPU's rows. Then their payloads are full, and their `bits` differ by a column of words.
+fn has_long_messages(block: &Block<'_>) -> bool {
+    let is_followed = |offset: &[u8; 4]| {
+        (block.base.kind.wrapping_add(u32::from_le_bytes(*offset)) >> 16) as u16 & FOLLOWING_BITS != 0
+    };
+    [Column::Kind, Column::Payload].map(|column| block.layout.width(column)) == [4, PAYLOAD_BYTES_MAX]
+        && block.column(Column::Kind, 0..block.rows).as_chunks().0.iter().any(is_followed)
 }
 
 /// The messages, the runs and the layout that a GPU's marker states.
@@ -179,5 +219,26 @@ mod tests {
         let runs = Bundle::decode(&marker, bytes).expect("it is well formed").runs;
         let found = runs.iter().map(|(to, run)| (*to, run.get(0).to_key, run.len()));
         assert!(found.eq([(Destination::Set(SetId(1)), 0, 30), (Destination::Set(SetId(2)), 30, 10)]));
+    }
+
+    #[test]
+    fn the_slots_of_long_messages_become_long_runs_and_leave_their_neighbours_narrow() {
+        use crate::long::tests::messages;
+        let decode = |slots: &[Envelope]| {
+            let mut packed = Vec::new();
+            let (hlc, count) =
+                (crate::pack(&mut packed, slots.iter().copied()).layout.bits().into(), slots.len() as u32);
+            let (base, columns) = packed.split_first_chunk().unwrap();
+            let marker = Envelope { to_key: count.into(), from_key: 2, hlc, payload: *base, ..Envelope::default() };
+            let directory: [Listed; 2] = [[3, 6, 0, 30], [2, 5, 30, count - 30]];
+            Bundle::decode(&marker, [bytemuck::cast_slice(&directory), columns].concat())
+        };
+        let slots = [messages(0..10, 80), messages(0..5, 8), messages(0..1, 512), messages(0..5, 8)].concat();
+        let bundle = decode(&slots).unwrap();
+        let shapes = bundle.runs.iter().map(|(to, run)| (*to, run.len(), run.layout().width(Column::Payload)));
+        let (topic, session) = (Destination::Topic(6), Destination::Session(SessionId(5)));
+        assert_eq!(shapes.collect::<Vec<_>>(), [(topic, 30, 80), (session, 5, 8), (session, 16, 512), (session, 5, 8)]);
+        assert!(bundle.messages == 56 && bundle.runs.iter().flat_map(|(_, run)| run.iter()).eq(slots.iter().copied()));
+        assert!(decode(&slots[1..]).is_none() && decode(&slots[..50]).is_none());
     }
 }

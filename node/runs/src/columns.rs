@@ -6,7 +6,7 @@
 //!   payloads  one for each row, all of one length
 //! ```
 //! A [`Layout`] gives each column's offsets 0, 2, 4 or 8 bytes, so a field that all envelopes share is stated once. The encoding
-//! is lossless for any envelopes, valid or not.
+//! is lossless for any envelopes, valid or not. A row is a slot, except in a [long](crate::long) block.
 
 use std::ops::Range;
 
@@ -15,12 +15,16 @@ use ringfleet_abi::envelope::{FLAGS_SHIFT, LEN_MASK};
 use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::{Envelope, Flags};
 
+use crate::long::{begins_long, continuation_bits};
+
 /// Bytes before the first column.
 pub const BASE_BYTES: usize = size_of::<Base>();
 /// The bits that an ordinary message of one slot may have.
 const SIMPLE_BITS: u16 = LEN_MASK | Flags::ASK.with(Flags::REPLY).with(Flags::TRACE).bits() << FLAGS_SHIFT;
 pub(crate) const FIELDS: usize = 5;
 const WIDTHS: [usize; 4] = [0, 2, 4, 8];
+/// The length of a payload that a long layout states. Its base has the real one.
+const LONG: u16 = 63;
 
 pub(crate) type Fields = [u64; FIELDS];
 type Payload = [u64; PAYLOAD_BYTES_MAX / 8];
@@ -98,29 +102,78 @@ pub(crate) fn mask(bytes: usize) -> u64 {
     if bytes >= 8 { u64::MAX } else { (1 << (8 * bytes)) - 1 }
 }
 
-/// The widths of the columns: two bits for each field, and above them the length of a payload.
+/// The widths of the columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Layout(u16);
+pub struct Layout {
+    /// Two bits for each field.
+    codes: u16,
+    payload_bytes: u16,
+}
 
 impl Layout {
     /// The narrowest layout for these largest offsets.
     pub(crate) fn holding(spans: Fields, payload_bytes: usize) -> Self {
         let code = |field: usize| (WIDTHS.partition_point(|&width| mask(width) < spans[field]) as u16) << (2 * field);
-        Self((0..FIELDS).map(code).sum::<u16>() | (payload_bytes as u16) << (2 * FIELDS))
+        Self { codes: (0..FIELDS).map(code).sum(), payload_bytes: payload_bytes as u16 }
     }
 
-    /// `None` if a column is wider than its field.
+    pub(crate) fn with_payloads(self, bytes: usize) -> Self {
+        Self { payload_bytes: bytes as u16, ..self }
+    }
+
+    /// The layout of a block whose rows are slots. `None` if a column is wider than its field.
     #[must_use]
     pub fn from_bits(bits: u16) -> Option<Self> {
-        let layout = Self(bits);
-        let are_narrow = layout.width(Column::Sets) <= 4 && layout.width(Column::Kind) <= 4;
-        (are_narrow && layout.width(Column::Payload) <= PAYLOAD_BYTES_MAX).then_some(layout)
+        Self::read(bits, &[])
     }
 
-    /// As frames and devices state it.
+    /// The layout of any block. A long one also needs the base that `block` begins with.
+    #[inline]
+    #[must_use]
+    pub fn read(bits: u16, block: &[u8]) -> Option<Self> {
+        let layout = Self { codes: bits & ((1 << (2 * FIELDS)) - 1), payload_bytes: bits >> (2 * FIELDS) };
+        if layout.width(Column::Sets) > 4 || layout.width(Column::Kind) > 4 {
+            return None;
+        }
+        if layout.payload_bytes != LONG {
+            return (!layout.is_long()).then_some(layout);
+        }
+        let first = bytemuck::pod_read_unaligned::<Base>(block.get(..BASE_BYTES)?).envelope();
+        (layout.width(Column::Kind) == 0 && begins_long(&first)).then(|| layout.with_payloads(first.message_len()))
+    }
+
+    /// As frames and devices state it: two bits for each field, and above them the length of a payload.
     #[must_use]
     pub fn bits(self) -> u16 {
-        self.0
+        let payload_bytes = if self.is_long() { LONG } else { self.payload_bytes };
+        self.codes | payload_bytes << (2 * FIELDS)
+    }
+
+    /// Whether each row is a message of several slots.
+    #[inline(always)]
+    #[must_use]
+    pub fn is_long(self) -> bool {
+        usize::from(self.payload_bytes) > PAYLOAD_BYTES_MAX
+    }
+
+    /// The slots of one row.
+    #[inline(always)]
+    #[must_use]
+    pub fn stride(self) -> usize {
+        usize::from(self.payload_bytes).div_ceil(PAYLOAD_BYTES_MAX).max(1)
+    }
+
+    /// The row of a slot, and which of the row's slots it is.
+    #[inline(always)]
+    pub(crate) fn locate(self, slot: usize) -> (usize, usize) {
+        if self.is_long() { (slot / self.stride(), slot % self.stride()) } else { (slot, 0) }
+    }
+
+    /// The rows that have these slots.
+    #[inline(always)]
+    pub(crate) fn rows(self, slots: Range<usize>) -> Range<usize> {
+        let first = self.locate(slots.start).0;
+        first..if slots.is_empty() { first } else { self.locate(slots.end - 1).0 + 1 }
     }
 
     /// Bytes of one row in a column.
@@ -128,8 +181,8 @@ impl Layout {
     #[must_use]
     pub fn width(self, column: Column) -> usize {
         match column {
-            Column::Payload => usize::from(self.0 >> (2 * FIELDS)),
-            _ => WIDTHS[usize::from(self.0 >> (2 * column as usize) & 3)],
+            Column::Payload => self.payload_bytes.into(),
+            _ => WIDTHS[usize::from(self.codes >> (2 * column as usize) & 3)],
         }
     }
 
@@ -150,17 +203,17 @@ impl Layout {
 /// What was packed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// How many envelopes.
+    /// How many slots.
     pub count: usize,
     /// Their layout.
     pub layout: Layout,
-    /// Whether all are ordinary messages of one slot: no long message, broadcast, operation or verdict.
+    /// Whether each row is a whole ordinary message: no bulk message, broadcast, operation or verdict.
     pub is_simple: bool,
     /// False if none is an ask.
     pub may_ask: bool,
 }
 
-/// Appends the base and the columns of the envelopes, in the narrowest layout.
+/// Appends the base and the columns of the envelopes, in the narrowest layout with a row for each.
 pub fn pack(buffer: &mut Vec<u8>, envelopes: impl Iterator<Item = Envelope> + Clone) -> Summary {
     let (mut lowest, mut highest) = ([u64::MAX; FIELDS], [0; FIELDS]);
     let (mut count, mut bits, mut declared, mut used) = (0, 0, 0, Payload::default());
@@ -268,23 +321,26 @@ pub struct Block<'a> {
 }
 
 impl<'a> Block<'a> {
-    /// The columns at the front of `bytes`, and what follows them. `None` if `bytes` is too short.
+    /// The columns of so many slots at the front of `bytes`, and what follows them. `None` if `bytes` is too short, or the slots end
+    /// inside a row.
     #[must_use]
-    pub fn split_columns(bytes: &'a [u8], base: Base, layout: Layout, rows: usize) -> Option<(Self, &'a [u8])> {
+    pub fn split_columns(bytes: &'a [u8], base: Base, layout: Layout, slots: usize) -> Option<(Self, &'a [u8])> {
+        let (rows, 0) = layout.locate(slots) else { return None };
         Some((Self { base, layout, rows, bytes }, bytes.get(rows.checked_mul(layout.row_bytes())?..)?))
     }
 
     /// The same for a base and its columns.
     #[must_use]
-    pub fn split(bytes: &'a [u8], layout: Layout, rows: usize) -> Option<(Self, &'a [u8])> {
+    pub fn split(bytes: &'a [u8], layout: Layout, slots: usize) -> Option<(Self, &'a [u8])> {
         let (base, columns) = bytes.split_at_checked(BASE_BYTES)?;
-        Self::split_columns(columns, bytemuck::pod_read_unaligned(base), layout, rows)
+        Self::split_columns(columns, bytemuck::pod_read_unaligned(base), layout, slots)
     }
 
     /// How many envelopes it has.
+    #[inline]
     #[must_use]
-    pub fn rows(&self) -> usize {
-        self.rows
+    pub fn slots(&self) -> usize {
+        self.rows * self.layout.stride()
     }
 
     /// The bytes of these rows in one column.
@@ -294,14 +350,17 @@ impl<'a> Block<'a> {
         &self.bytes[at + rows.start * width..at + rows.end * width]
     }
 
-    /// Overwrites `into` with the envelopes from row `first` on. It works column by column, which for many rows is faster than
+    /// Overwrites `into` with the envelopes from slot `first` on. It works column by column, which for many rows is faster than
     /// [`Block::envelopes`].
     ///
     /// # Panics
-    /// If the block has too few rows.
+    /// If the block has too few slots.
     pub fn expand(&self, first: usize, into: &mut [Envelope]) {
         let rows = first..first + into.len();
-        assert!(rows.end <= self.rows, "rows {rows:?} of {}", self.rows);
+        assert!(rows.end <= self.slots(), "slots {rows:?} of {}", self.slots());
+        if self.layout.is_long() {
+            return self.expand_long(first, into);
+        }
         into.fill(self.base.envelope());
         let (into, column) = (bytemuck::cast_slice_mut(into), |column| self.column(column, rows.clone()));
         let (base, width) = (self.base, |column| self.layout.width(column));
@@ -321,9 +380,30 @@ impl<'a> Block<'a> {
         gather_payloads(column(Column::Payload), width(Column::Payload), bytemuck::cast_slice_mut(into));
     }
 
-    /// The envelopes of these rows.
+    fn expand_long(&self, first: usize, into: &mut [Envelope]) {
+        let ((mut row, mut part), read) = (self.layout.locate(first), self.reader());
+        for slot in into {
+            *slot = read(row, part);
+            (row, part) = if part + 1 < self.layout.stride() { (row, part + 1) } else { (row + 1, 0) };
+        }
+    }
+
+    /// The envelopes of these slots.
     #[inline]
-    pub fn envelopes(&self, rows: Range<usize>) -> impl ExactSizeIterator<Item = Envelope> + Clone + use<'a> {
+    pub fn envelopes(&self, slots: Range<usize>) -> impl ExactSizeIterator<Item = Envelope> + Clone + use<'a> {
+        let (layout, read) = (self.layout, self.reader());
+        slots.map(
+            #[inline(always)]
+            move |slot| {
+                let (row, part) = layout.locate(slot);
+                read(row, part)
+            },
+        )
+    }
+
+    /// A function that expands one of the slots of a row.
+    #[inline(always)]
+    fn reader(&self) -> impl Fn(usize, usize) -> Envelope + Clone + use<'a> {
         let (base, layout, bytes) = (self.base.fields(), self.layout, self.bytes);
         let mut end = 0;
         let [columns @ .., (payloads_at, payload_bytes)] = Column::ALL.map(|column| {
@@ -331,25 +411,35 @@ impl<'a> Block<'a> {
             end += self.rows * width;
             (at, width)
         });
-        let masks = columns.map(|(_, width)| mask(width));
-        let payload_mask: Payload = std::array::from_fn(|word| mask(payload_bytes.saturating_sub(8 * word)));
-        rows.map(
+        let (masks, last) = (columns.map(|(_, width)| mask(width)), layout.stride() - 1);
+        let last_bytes = payload_bytes - last * PAYLOAD_BYTES_MAX;
+        let last_mask: Payload = std::array::from_fn(|word| mask(last_bytes.saturating_sub(8 * word)));
+        inlined(
             #[inline(always)]
-            move |row| {
+            move |row, part| {
                 let value = |field: usize| match columns[field] {
                     (_, 0) => base[field],
                     (at, width) => {
                         base[field].wrapping_add(u64::from_le_bytes(load(bytes, at + row * width)) & masks[field])
                     }
                 };
-                let header = Base::from_fields([value(0), value(1), value(2), value(3), value(4)]);
-                let payload: Payload =
-                    bytemuck::cast(load::<PAYLOAD_BYTES_MAX>(bytes, payloads_at + row * payload_bytes));
-                let payload: Payload = std::array::from_fn(|word| payload[word] & payload_mask[word]);
-                Envelope { payload: bytemuck::cast(payload), ..header.envelope() }
+                let header = Base::from_fields([value(0), value(1), value(2), value(3), value(4)]).envelope();
+                let bits = if part == 0 { header.bits } else { continuation_bits(header.bits, last - part) };
+                let at = payloads_at + row * payload_bytes + part * PAYLOAD_BYTES_MAX;
+                let mut payload: Payload = bytemuck::cast(load::<PAYLOAD_BYTES_MAX>(bytes, at));
+                if part == last {
+                    payload = std::array::from_fn(|word| payload[word] & last_mask[word]);
+                }
+                Envelope { bits, payload: bytemuck::cast(payload), ..header }
             },
         )
     }
+}
+
+/// Lets a closure have an attribute, which it may only as an argument.
+#[inline(always)]
+fn inlined<F: Fn(usize, usize) -> Envelope>(closure: F) -> F {
+    closure
 }
 
 #[cfg(test)]

@@ -33,26 +33,62 @@ fn pick(column: &[u8], width: usize, rows: &[u32], into: &mut [u8]) {
 }
 
 impl Run {
-    /// Appends the shard of each message, or [`NO_SHARD`].
+    /// Appends the shard of each slot, or [`NO_SHARD`].
     pub fn shards(&self, sharding: Sharding, into: &mut Vec<u16>) {
+        let first = into.len();
+        self.message_shards(sharding, into);
+        if !self.layout().is_long() || self.is_empty() {
+            return;
+        }
+        let (rows, stride) = (into.len() - first, self.stride());
+        let missing = stride - 1 - self.following_slots(0);
+        into.resize(first + self.len(), NO_SHARD);
+        let shards = &mut into[first..];
+        // From the back, so that each row is read before its place is overwritten.
+        for row in (0..rows).rev() {
+            let (shard, end) = (shards[row], self.len().min((row + 1) * stride - missing));
+            shards[(row * stride).saturating_sub(missing)..end].fill(shard);
+        }
+    }
+
+    /// Appends the shard of each message that it has a slot of, or [`NO_SHARD`].
+    pub fn message_shards(&self, sharding: Sharding, into: &mut Vec<u16>) {
         fn at_width<const N: usize>(column: &[u8], base: u64, sharding: Sharding, into: &mut Vec<u16>) {
             sharding.shards_of(column.as_chunks::<N>().0.iter().map(|it| base.wrapping_add(widen(it))), into);
         }
         let (column, base) = (self.column(Column::Target, 0..self.len()), self.base.to_key);
         match self.layout().width(Column::Target) {
-            0 => into.resize(into.len() + self.len(), sharding.shard_of(base).map_or(NO_SHARD, |shard| shard.0)),
+            0 => into.resize(into.len() + self.rows(), sharding.shard_of(base).map_or(NO_SHARD, |shard| shard.0)),
             2 => at_width::<2>(column, base, sharding, into),
             4 => at_width::<4>(column, base, sharding, into),
             _ => at_width::<8>(column, base, sharding, into),
         }
     }
 
-    /// A copy of these of its messages.
+    /// A copy of these of its slots.
+    ///
+    /// # Panics
+    /// If they are not whole messages of the run.
+    #[must_use]
+    pub fn select(&self, slots: &[u32]) -> Self {
+        if !self.layout().is_long() {
+            return self.select_messages(slots);
+        }
+        let stride = self.stride();
+        let row_of = |message: &[u32]| {
+            let (first, last) = (message[0] as usize, message[message.len() - 1] as usize);
+            assert!(last + 1 - first == stride && self.is_whole(first..last + 1), "C3: a message is selected whole");
+            (first.div_ceil(stride)) as u32
+        };
+        self.select_messages(&slots.chunks(stride).map(row_of).collect::<Vec<_>>())
+    }
+
+    /// A copy of these of its messages, numbered as by [`Run::message_shards`].
     ///
     /// # Panics
     /// If it has no such message.
     #[must_use]
-    pub fn select(&self, rows: &[u32]) -> Self {
+    pub fn select_messages(&self, rows: &[u32]) -> Self {
         // The padding keeps the loads of the last rows fast.
         let mut bytes = vec![0; rows.len() * self.layout().row_bytes() + PAYLOAD_BYTES_MAX];
         let mut rest = bytes.as_mut_slice();
@@ -67,23 +103,26 @@ impl Run {
         self.with_columns(bytes, rows.len())
     }
 
-    /// One run for each shard, all in one buffer. `None` if the set lacks a key, or there are fewer than `mean_run_min` messages for each of its shards.
+    /// One run for each shard, all in one buffer. `None` if the set lacks a key, or there are fewer than `mean_run_min` slots for each of its shards.
     #[must_use]
     pub fn by_shard(&self, sharding: Sharding, mean_run_min: usize) -> Option<Vec<(ShardIndex, Self)>> {
         if self.len() < mean_run_min * usize::from(sharding.shards()) {
             return None;
         }
         let (mut shards, mut groups) = (Vec::new(), Groups::default());
-        self.shards(sharding, &mut shards);
+        assert!(self.is_whole(0..self.len()), "C3: only whole messages are sorted");
+        self.message_shards(sharding, &mut shards);
         if shards.contains(&NO_SHARD) {
             return None;
         }
         groups.divide(shards.iter().map(|&shard| shard.into()));
-        let sorted = groups.select(&groups.iter().flat_map(|(_, rows)| rows).copied().collect::<Vec<_>>(), self);
+        let rows: Vec<u32> = groups.iter().flat_map(|(_, rows)| rows).copied().collect();
+        let sorted = if groups.used.len() == 1 { self.clone() } else { self.select_messages(&rows) };
         let mut end = 0;
         let run = |(shard, rows): (usize, &[u32])| {
-            end += rows.len();
-            (ShardIndex(shard as u16), sorted.slice(end - rows.len()..end))
+            let start = end;
+            end += rows.len() * self.stride();
+            (ShardIndex(shard as u16), sorted.slice(start..end))
         };
         Some(groups.iter().map(run).collect())
     }
@@ -124,7 +163,7 @@ impl Groups {
         self.used.iter().map(|&group| (group, &self.rows[group][..]))
     }
 
-    /// These rows of the run that was divided: by reference if they are all.
+    /// These slots of the run that was divided: by reference if they are all.
     #[must_use]
     pub fn select(&self, rows: &[u32], run: &Run) -> Run {
         if self.used.len() == 1 { run.clone() } else { run.select(rows) }
@@ -162,6 +201,19 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn long_messages_are_divided_and_selected_whole() {
+        let (all, sharding) =
+            (crate::long::tests::messages(0..100, 80), Sharding::new(KeySpace::Dense { count: 1000 }, 4));
+        let runs = Run::of(&all).slice(3..300).by_shard(sharding, 4).expect("they are enough");
+        assert_eq!(runs.len(), 4);
+        for (shard, run) in runs {
+            assert!(run.iter().eq(all[3..].iter().copied().filter(|it| it.to_key / 250 == u64::from(shard.0))));
+        }
+        let selected = Run::of(&all).slice(1..300).select(&[2, 3, 4, 8, 9, 10]);
+        assert!(selected.iter().eq([&all[3..6], &all[9..12]].concat()));
     }
 
     #[test]

@@ -3,23 +3,21 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use ringfleet_abi::{Envelope, Flags};
+use ringfleet_abi::Envelope;
 
-use crate::{Column, Run, Summary};
+use crate::Run;
 
 /// Envelopes of memory that an emptied queue may keep.
 const IDLE_CAPACITY: usize = 1024;
 /// A longer queue keeps its capacity close to its length, because the memory budget counts lengths.
 const LONG: usize = 8192;
-/// Fewer rows that can be copied are re-encoded together with their neighbours, which saves a header.
-const COPY_MIN: usize = 64;
 
 /// Consecutive slots of a queue.
 #[derive(Clone, Debug)]
 pub enum Part<'a> {
     /// Envelopes.
     Plain(&'a [Envelope]),
-    /// These messages of a run.
+    /// These slots of a run.
     Packed(&'a Run, Range<usize>),
 }
 
@@ -38,7 +36,7 @@ impl Part<'_> {
 /// Positions count from the creation of the queue.
 #[derive(Clone, Debug)]
 struct Entry {
-    /// The position of its first message.
+    /// The position of its first slot.
     at: u64,
     /// Plain envelopes before it.
     plain_before: u64,
@@ -57,13 +55,15 @@ impl Entry {
 pub struct Queue {
     plain: VecDeque<Envelope>,
     runs: VecDeque<Entry>,
-    /// Messages in `runs`.
+    /// Slots in `runs`.
     packed: usize,
     /// Slots that have left the front, and the plain ones among them.
     front: u64,
     plain_front: u64,
     /// False if no envelope of `plain` has following slots. It saves reading envelopes that have left the cache.
     may_have_long: bool,
+    /// No long run lies at or behind this position.
+    long_until: u64,
 }
 
 impl Queue {
@@ -97,6 +97,9 @@ impl Queue {
         if !run.is_empty() {
             let (at, plain_before) = (self.front + self.len() as u64, self.plain_front + self.plain.len() as u64);
             self.packed += run.len();
+            if run.layout().is_long() {
+                self.long_until = at + run.len() as u64;
+            }
             self.runs.push_back(Entry { at, plain_before, run });
         }
     }
@@ -170,20 +173,35 @@ impl Queue {
         (index < self.len()).then(|| self.range(index..index + 1).next())?
     }
 
+    /// False if all its messages have one slot.
+    #[inline]
+    #[must_use]
+    pub fn may_have_long(&self) -> bool {
+        self.may_have_long || self.front < self.long_until
+    }
+
     /// How many slots of its message follow the one at `index`.
     #[inline]
     #[must_use]
     pub fn following_slots(&self, index: usize) -> usize {
-        if !self.may_have_long {
+        if !self.may_have_long() {
             return 0;
         }
         match self.parts(index..index + 1).next() {
             Some(Part::Plain(slots)) => slots[0].slots_after(),
-            _ => 0,
+            Some(Part::Packed(run, rows)) => run.following_slots(rows.start),
+            None => 0,
         }
     }
 
-    /// Its plain envelopes, in order. Long messages are never packed.
+    /// The last position between two messages that is not behind `position`.
+    #[inline]
+    #[must_use]
+    pub fn last_boundary(&self, position: usize) -> usize {
+        (0..position).rfind(|&at| self.following_slots(at) == 0).map_or(0, |at| at + 1)
+    }
+
+    /// Its plain envelopes, in order.
     pub fn plain(&self) -> impl Iterator<Item = &Envelope> {
         self.plain.iter()
     }
@@ -196,7 +214,37 @@ impl Queue {
     /// How many messages begin in it.
     #[must_use]
     pub fn messages(&self) -> usize {
-        self.packed + self.plain.iter().filter(|slot| !slot.is_continuation()).count()
+        self.runs().map(Run::messages).sum::<usize>() + self.plain.iter().filter(|slot| !slot.is_continuation()).count()
+    }
+
+    /// How many of these slots are not the first of their message. They must not begin inside a plain message.
+    #[must_use]
+    pub fn continuations(&self, range: Range<usize>) -> usize {
+        if !self.may_have_long() {
+            return 0;
+        }
+        let of = |part: Part<'_>| match part {
+            Part::Plain(slots) => slots.iter().filter(|slot| slot.is_continuation()).count(),
+            Part::Packed(run, rows) => rows.len() - run.messages_in(rows),
+        };
+        self.parts(range).map(of).sum()
+    }
+
+    /// Passes whole messages from the one that begins at slot `from`, until there are `messages` or they have `slots`. Returns how
+    /// many, and their slots.
+    #[must_use]
+    pub fn pass_messages(&self, from: usize, messages: usize, slots: usize) -> (usize, usize) {
+        let (mut passed, mut at) = (0, 0);
+        let mut pass = |stride: usize, available: usize| {
+            let count = available.min(messages - passed).min(slots.saturating_sub(at).div_ceil(stride));
+            (passed, at) = (passed + count, at + count * stride);
+            count == available
+        };
+        _ = self.parts(from..self.len()).all(|part| match part {
+            Part::Plain(plain) => plain.iter().all(|slot| slot.is_continuation() || pass(slot.slots_after() + 1, 1)),
+            Part::Packed(run, rows) => pass(run.stride(), run.messages_in(rows)),
+        });
+        (passed, at)
     }
 
     /// Takes the first `count` slots out, and appends them to `into` if there is one.
@@ -321,40 +369,6 @@ impl Queue {
         shrink(&mut self.plain);
         shrink(&mut self.runs);
     }
-
-    /// Appends one base and its columns, for as many of these slots as share them well: at least the first part. Runs that are
-    /// alike are joined by copying their columns, which bypasses their guards.
-    pub fn pack(&self, range: Range<usize>, buffer: &mut Vec<u8>) -> Summary {
-        let parts = self.parts(range.clone());
-        if let Some(Part::Packed(first, _)) = parts.clone().next() {
-            let alike = parts.clone().map_while(|part| match part {
-                Part::Packed(run, rows) if run.is_like(first) => Some((run, rows)),
-                _ => None,
-            });
-            let count: usize = alike.clone().map(|(_, rows)| rows.len()).sum();
-            if count >= range.len().min(COPY_MIN) {
-                let layout = first.layout();
-                buffer.extend_from_slice(bytemuck::bytes_of(&first.base));
-                for column in Column::ALL.into_iter().filter(|&column| layout.width(column) > 0) {
-                    alike.clone().for_each(|(run, rows)| buffer.extend_from_slice(run.column(column, rows)));
-                }
-                let may_ask = layout.width(Column::Kind) > 0 || first.base.envelope().flags().has(Flags::ASK);
-                return Summary { count, layout, is_simple: true, may_ask };
-            }
-        }
-        if let Some(Part::Plain(envelopes)) = parts.clone().next().filter(|part| part.slots() == range.len()) {
-            return crate::pack(buffer, envelopes.iter().copied());
-        }
-        let mut envelopes = Vec::with_capacity(range.len());
-        for part in parts {
-            match part {
-                Part::Plain(plain) => envelopes.extend_from_slice(plain),
-                Part::Packed(_, rows) if rows.len() >= COPY_MIN && !envelopes.is_empty() => break,
-                Part::Packed(run, rows) => envelopes.extend(run.envelopes(rows)),
-            }
-        }
-        crate::pack(buffer, envelopes.iter().copied())
-    }
 }
 
 impl Extend<Envelope> for Queue {
@@ -390,7 +404,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{Block, Buffer, Meter};
+    use crate::long::tests::messages;
+    use crate::{Block, Buffer, Forms, Meter, Summary};
 
     fn message(number: u64) -> Envelope {
         let mut envelope = Envelope { to_key: number % 7, to_set: 1, kind: 3, bits: 8, ..Envelope::default() };
@@ -403,7 +418,7 @@ mod tests {
         let (mut envelopes, mut blocks) = (Vec::new(), 0);
         while !range.is_empty() {
             let mut bytes = Vec::new();
-            let Summary { count, layout, .. } = queue.pack(range.clone(), &mut bytes);
+            let Summary { count, layout, .. } = queue.pack(range.clone(), &mut bytes, Forms::Long);
             let (block, rest) = Block::split(&bytes, layout, count).unwrap();
             assert!(rest.is_empty());
             envelopes.extend(block.envelopes(0..count));
@@ -417,6 +432,31 @@ mod tests {
         let (mut queue, all) = (Queue::default(), (0..700).map(message).collect::<Vec<_>>());
         all.chunks(70).for_each(|chunk| queue.push_run(Run::of(chunk)));
         assert_eq!(repacked(&queue, 5..690), (all[5..690].to_vec(), 1));
+    }
+
+    #[test]
+    fn messages_are_counted_and_passed_alike_in_runs_and_as_envelopes() {
+        let mut queue = Queue::default();
+        for (bytes, is_run) in [(80, true), (8, true), (40, false), (8, false), (512, true)] {
+            let slots = messages(0..3, bytes);
+            if is_run { queue.push_run(Run::of(&slots)) } else { slots.iter().for_each(|slot| queue.push(slot)) }
+        }
+        let slots: Vec<_> = queue.iter().collect();
+        let starts: Vec<_> =
+            (0..=slots.len()).filter(|&at| slots.get(at).is_none_or(|it| !it.is_continuation())).collect();
+        assert_eq!((queue.messages(), queue.continuations(0..queue.len())), (15, slots.len() - 15));
+        for (at, slot) in slots.iter().enumerate() {
+            assert_eq!(queue.following_slots(at), slot.slots_after());
+            assert_eq!(Some(&queue.last_boundary(at)), starts.iter().rfind(|&&start| start <= at));
+            let next = starts.partition_point(|&start| start < at);
+            assert_eq!(queue.pass_messages(0, usize::MAX, at), (next, starts[next]));
+        }
+        for (first, &from) in starts.iter().enumerate() {
+            let last = (first + 4).min(15);
+            assert_eq!(queue.pass_messages(from, 4, usize::MAX), (last - first, starts[last] - from));
+        }
+        queue.drop_front(queue.len());
+        assert!(!queue.may_have_long());
     }
 
     #[test]

@@ -7,6 +7,7 @@ use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::{Envelope, Flags, SetId, ShardId, WorkerIndex};
 
 use crate::columns::widen;
+use crate::long::{FLAG_BITS, Shape, are_long, pack_long};
 use crate::{Base, Block, Buffer, Column, Layout, ShardKeys};
 
 /// What each message of a run from a link must satisfy (C2, C11). `kernels/device/expand.cuh` applies the same rules.
@@ -40,19 +41,19 @@ impl Guard {
     }
 
     /// Addresses a message that is not admitted to no set. It keeps its place in the worker's ingress, reaches no actor, and becomes
-    /// a dead letter.
+    /// a dead letter. `framing` has the bits of the slot that its run vouches for.
     #[inline(always)]
-    fn apply(&self, envelope: Envelope) -> Envelope {
-        if self.admits(&envelope) {
+    fn apply(&self, envelope: Envelope, framing: u16) -> Envelope {
+        if self.admits(&Envelope { bits: envelope.bits & !framing, ..envelope }) {
             return envelope;
         }
         let from_set = if self.is_client { SetId::CLIENT } else { SetId::NONE };
-        let bits = envelope.bits & (self.flags.bits() & Flags::ASK.bits()) << FLAGS_SHIFT;
+        let bits = envelope.bits & (framing | (self.flags.bits() & Flags::ASK.bits()) << FLAGS_SHIFT);
         Envelope { to_set: SetId::NONE.0, from_set: from_set.0, bits, ..envelope }
     }
 }
 
-/// Ordinary one-slot messages for one destination. Clones share the buffer.
+/// Ordinary messages for one destination: all of one slot, or all long and alike. Positions count slots. Clones share the buffer.
 #[derive(Clone, Debug)]
 pub struct Run {
     /// What the offsets are added to. Changing it changes every message.
@@ -64,20 +65,20 @@ pub struct Run {
     /// Where the block's first column lies in the buffer, and how many rows the block has.
     at: u32,
     rows: u32,
-    /// The run's rows of the block.
+    /// The run's slots of the block.
     start: u32,
     end: u32,
 }
 
 impl Run {
-    /// These rows of a block that was split off `buffer`, or off a copy of it. They must be simple, or get a [`Guard`].
+    /// These slots of a block that was split off `buffer`, or off a copy of it. They must be simple, or get a [`Guard`].
     ///
     /// # Panics
-    /// If the block has no such rows.
+    /// If the block has no such slots.
     #[inline]
     #[must_use]
-    pub fn new(buffer: &Buffer, block: &Block<'_>, rows: Range<usize>) -> Self {
-        assert!(rows.start <= rows.end && rows.end <= block.rows, "rows {rows:?} of {}", block.rows);
+    pub fn new(buffer: &Buffer, block: &Block<'_>, slots: Range<usize>) -> Self {
+        assert!(slots.start <= slots.end && slots.end <= block.slots(), "slots {slots:?} of {}", block.slots());
         let narrow = |value: usize| u32::try_from(value).expect("a buffer of runs is smaller than 4 GiB");
         Self {
             base: block.base,
@@ -87,8 +88,8 @@ impl Run {
             buffer: buffer.clone(),
             at: narrow(buffer.bytes().len() - block.bytes.len()),
             rows: narrow(block.rows),
-            start: rows.start as u32,
-            end: rows.end as u32,
+            start: slots.start as u32,
+            end: slots.end as u32,
         }
     }
 
@@ -142,7 +143,7 @@ impl Run {
         self.layout
     }
 
-    /// How many messages it has.
+    /// How many slots it has.
     #[inline]
     #[must_use]
     pub fn len(&self) -> usize {
@@ -156,24 +157,74 @@ impl Run {
         self.start == self.end
     }
 
-    /// Drops the first `count` messages.
+    /// The slots of each message.
+    #[inline]
+    #[must_use]
+    pub fn stride(&self) -> usize {
+        self.layout.stride()
+    }
+
+    /// How many messages begin in it.
+    #[inline]
+    #[must_use]
+    pub fn messages(&self) -> usize {
+        self.messages_in(0..self.len())
+    }
+
+    /// How many messages it has a slot of.
+    #[inline]
+    pub(crate) fn rows(&self) -> usize {
+        self.layout.rows(self.slots_of(0..self.len())).len()
+    }
+
+    /// How many messages begin in these slots.
+    #[inline]
+    pub(crate) fn messages_in(&self, range: Range<usize>) -> usize {
+        let slots = self.slots_of(range);
+        self.layout.rows(0..slots.end).end - self.layout.rows(0..slots.start).end
+    }
+
+    /// How many slots of its message follow the one at `index`.
+    #[inline]
+    #[must_use]
+    pub fn following_slots(&self, index: usize) -> usize {
+        self.stride() - 1 - self.layout.locate(self.start as usize + index).1
+    }
+
+    /// Whether these slots begin and end between messages.
+    #[inline]
+    #[must_use]
+    pub fn is_whole(&self, range: Range<usize>) -> bool {
+        let slots = self.slots_of(range);
+        self.layout.locate(slots.start).1 == 0 && self.layout.locate(slots.end).1 == 0
+    }
+
+    pub(crate) fn shape(&self, range: Range<usize>) -> Shape {
+        match self.layout.is_long() {
+            false => Shape::Short,
+            true if self.is_whole(range) => Shape::of(&self.base.envelope()),
+            true => Shape::Other,
+        }
+    }
+
+    /// Drops the first `count` slots.
     #[inline]
     pub fn skip(&mut self, count: usize) {
         self.start += count.min(self.len()) as u32;
     }
 
-    /// Keeps the first `count` messages.
+    /// Keeps the first `count` slots.
     #[inline]
     pub fn truncate(&mut self, count: usize) {
         self.end = self.start + count.min(self.len()) as u32;
     }
 
-    /// A run of these of its messages.
+    /// A run of these of its slots.
     #[inline]
     #[must_use]
     pub fn slice(&self, range: Range<usize>) -> Self {
-        let rows = self.rows_of(range);
-        Self { start: rows.start as u32, end: rows.end as u32, ..self.clone() }
+        let slots = self.slots_of(range);
+        Self { start: slots.start as u32, end: slots.end as u32, ..self.clone() }
     }
 
     #[inline]
@@ -183,60 +234,66 @@ impl Run {
     }
 
     #[inline]
-    fn rows_of(&self, range: Range<usize>) -> Range<usize> {
-        assert!(range.start <= range.end && range.end <= self.len(), "messages {range:?} of {}", self.len());
+    fn slots_of(&self, range: Range<usize>) -> Range<usize> {
+        assert!(range.start <= range.end && range.end <= self.len(), "slots {range:?} of {}", self.len());
         self.start as usize + range.start..self.start as usize + range.end
     }
 
-    /// The unchecked bytes of these messages in one column.
+    /// The unchecked bytes in one column of the messages that have these slots.
     #[inline]
     #[must_use]
     pub fn column(&self, column: Column, range: Range<usize>) -> &[u8] {
-        self.block().column(column, self.rows_of(range))
+        self.block().column(column, self.layout.rows(self.slots_of(range)))
     }
 
-    /// Appends the unchecked columns of these messages, without a base.
+    /// Appends all columns likewise, without a base.
     pub fn write_columns(&self, range: Range<usize>, buffer: &mut Vec<u8>) {
         Column::ALL.into_iter().for_each(|column| buffer.extend_from_slice(self.column(column, range.clone())));
     }
 
-    /// Expands and checks these messages.
+    /// The bits of a slot that follow from a long layout, and that no guard checks.
+    #[inline]
+    fn framing(&self) -> u16 {
+        if self.layout.is_long() { !FLAG_BITS } else { 0 }
+    }
+
+    /// Expands and checks these slots.
     #[inline]
     pub fn envelopes(&self, range: Range<usize>) -> impl ExactSizeIterator<Item = Envelope> + Clone + use<'_> {
-        let guard = self.guard;
-        self.block().envelopes(self.rows_of(range)).map(
+        let (guard, framing) = (self.guard, self.framing());
+        self.block().envelopes(self.slots_of(range)).map(
             #[inline(always)]
             move |envelope| match &guard {
-                Some(guard) => guard.apply(envelope),
+                Some(guard) => guard.apply(envelope, framing),
                 None => envelope,
             },
         )
     }
 
-    /// Overwrites `into` with its first messages, checked. For many messages this is faster than [`Run::envelopes`].
+    /// Overwrites `into` with its first slots, checked. For many slots this is faster than [`Run::envelopes`].
     ///
     /// # Panics
     /// If it has too few.
     pub fn expand(&self, into: &mut [Envelope]) {
-        self.block().expand(self.rows_of(0..into.len()).start, into);
+        self.block().expand(self.slots_of(0..into.len()).start, into);
         if let Some(guard) = self.guard.filter(|guard| !self.admits_first(guard, into.len())) {
-            into.iter_mut().for_each(|envelope| *envelope = guard.apply(*envelope));
+            into.iter_mut().for_each(|envelope| *envelope = guard.apply(*envelope, self.framing()));
         }
     }
 
-    /// Expands and checks all its messages.
+    /// Expands and checks all its slots.
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Envelope> + Clone + use<'_> {
         self.envelopes(0..self.len())
     }
 
-    /// Expands and checks one message.
+    /// Expands and checks one slot.
     ///
     /// # Panics
-    /// If it has no such message.
+    /// If it has no such slot.
     #[must_use]
     pub fn get(&self, index: usize) -> Envelope {
-        self.envelopes(index..index + 1).next().expect("the range has one row")
+        self.envelopes(index..index + 1).next().expect("the range has one slot")
     }
 
     /// Whether its guard admits every message.
@@ -245,22 +302,22 @@ impl Run {
         self.guard.as_ref().is_none_or(|guard| self.admits_first(guard, self.len()))
     }
 
-    /// Whether the guard admits the first `count` messages. Where sets and flags have no column, it checks the base and reads only keys.
+    /// Whether the guard admits the first `count` slots. Where sets and flags have no column, it checks the base and reads only keys.
     #[inline]
     fn admits_first(&self, guard: &Guard, count: usize) -> bool {
         fn all<const N: usize>(column: &[u8], is_admitted: impl Fn(u64) -> bool) -> bool {
             column.as_chunks::<N>().0.iter().fold(true, |all, offset| all & is_admitted(widen(offset)))
         }
-        let (block, rows) = (self.block(), self.rows_of(0..count));
+        let unframed = |envelope: Envelope| Envelope { bits: envelope.bits & !self.framing(), ..envelope };
         if self.layout.width(Column::Sets) > 0 || self.layout.width(Column::Kind) > 0 {
-            return block.envelopes(rows).all(|envelope| guard.admits(&envelope));
+            return self.block().envelopes(self.slots_of(0..count)).all(|envelope| guard.admits(&unframed(envelope)));
         }
-        let keys = block.column(Column::Target, rows);
+        let (keys, header) = (self.column(Column::Target, 0..count), unframed(self.base.envelope()));
         if guard.keys == ShardKeys::ANY {
-            return guard.admits_header(&self.base.envelope());
+            return guard.admits_header(&header);
         }
         let has = |offset: u64| guard.keys.contains(self.base.to_key.wrapping_add(offset));
-        guard.admits_header(&self.base.envelope())
+        guard.admits_header(&header)
             && match self.layout.width(Column::Target) {
                 0 => has(0),
                 2 => all::<2>(keys, has),
@@ -303,24 +360,33 @@ impl Run {
     /// The same run in a buffer of its own.
     #[must_use]
     pub fn copied(&self) -> Self {
-        let mut bytes = Vec::with_capacity(self.len() * self.layout.row_bytes());
+        let rows = self.rows();
+        let mut bytes = Vec::with_capacity(rows * self.layout.row_bytes());
         self.write_columns(0..self.len(), &mut bytes);
-        self.with_columns(bytes, self.len())
+        let start = if self.is_empty() { 0 } else { self.layout.locate(self.start as usize).1 as u32 };
+        Self { start, end: start + self.len() as u32, ..self.with_columns(bytes, rows) }
     }
 
     /// A run like this one, of other rows.
     pub(crate) fn with_columns(&self, bytes: Vec<u8>, rows: usize) -> Self {
-        Self { buffer: Buffer::new(bytes), at: 0, rows: rows as u32, start: 0, end: rows as u32, ..*self }
+        let (rows, end) = (rows as u32, (rows * self.stride()) as u32);
+        Self { buffer: Buffer::new(bytes), at: 0, rows, start: 0, end, ..*self }
     }
 
-    /// Packs envelopes into a buffer of their own.
+    /// Packs envelopes into a buffer of their own, without a loss. The run is long if they can be one.
     #[must_use]
     pub fn of(envelopes: &[Envelope]) -> Self {
-        let mut bytes = Vec::new();
-        let summary = crate::pack(&mut bytes, envelopes.iter().copied());
-        let buffer = Buffer::new(bytes);
-        let (block, _) = Block::split(buffer.bytes(), summary.layout, summary.count).expect("it was just packed");
-        Self::new(&buffer, &block, 0..summary.count)
+        let packed = |pack: &dyn Fn(&mut Vec<u8>) -> crate::Summary| {
+            let mut bytes = Vec::new();
+            let summary = pack(&mut bytes);
+            let buffer = Buffer::new(bytes);
+            let (block, _) = Block::split(buffer.bytes(), summary.layout, summary.count).expect("it was just packed");
+            Self::new(&buffer, &block, 0..summary.count)
+        };
+        let long = are_long(envelopes).then(|| packed(&|bytes| pack_long(bytes, envelopes)));
+        // A long run has nothing of what a slot holds behind the end of its message.
+        long.filter(|run| run.iter().eq(envelopes.iter().copied()))
+            .unwrap_or_else(|| packed(&|bytes| crate::pack(bytes, envelopes.iter().copied())))
     }
 }
 

@@ -6,6 +6,7 @@ use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::{Envelope, ShardId, ShardIndex};
 
 use crate::columns::{FIELDS, mask};
+use crate::long::{Shape, append_payload};
 use crate::{Base, Block, Buffer, Bundle, Column, Destination, Layout, Run, Sharding, is_simple};
 
 /// The row of each message.
@@ -88,16 +89,16 @@ fn column_of(bytes: &mut [u8], layout: Layout, rows: usize, column: Column) -> &
 
 /// `groups` has each group's destination, its base key and the end of its rows.
 fn bundle(bytes: Vec<u8>, base: Base, layout: Layout, rows: usize, groups: impl Iterator<Item = Group>) -> Bundle {
-    let (buffer, mut start) = (Buffer::new(bytes), 0);
+    let (buffer, mut start, stride) = (Buffer::new(bytes), 0, layout.stride());
     let mut runs = Vec::with_capacity(groups.size_hint().0.min(rows));
     for (destination, to_key, end) in groups {
         if end as usize > start {
             let block = Block { base: Base { to_key, ..base }, layout, rows, bytes: buffer.bytes() };
-            runs.push((destination, Run::new(&buffer, &block, start..end as usize)));
+            runs.push((destination, Run::new(&buffer, &block, start * stride..end as usize * stride)));
             start = end as usize;
         }
     }
-    Bundle { buffer, runs, messages: rows }
+    Bundle { buffer, runs, messages: rows * stride }
 }
 
 type Group = (Destination, u64, u32);
@@ -105,7 +106,7 @@ type Group = (Destination, u64, u32);
 /// A client's messages of one kind and length to one set.
 #[derive(Clone, Debug)]
 pub struct Rows<K, P> {
-    /// What all share. The target key is ignored, and the sender key's lower half must be 0.
+    /// What the first slots of all share. The target key is ignored, and the sender key's lower half must be 0.
     pub header: Envelope,
     /// Of the set.
     pub sharding: Sharding,
@@ -137,7 +138,7 @@ impl<'a, K: ExactSizeIterator<Item = u64> + Clone, P: Iterator<Item = &'a [u8]>>
         let offsets = keys.zip(&shards).map(|(key, &shard)| key - sharding.first_key(shard));
 
         let numbers = first_ask.map_or(0, |_| u32::MAX.into());
-        let layout = Layout::holding([sharding.span(), numbers, 0, 0, 0], header.payload_len());
+        let layout = Layout::holding([sharding.span(), numbers, 0, 0, 0], header.message_len());
         let mut bytes = columns_for(layout, rows);
         let width = |column| layout.width(column);
         scatter(column_of(&mut bytes, layout, rows, Column::Target), width(Column::Target), listed(&places), offsets);
@@ -162,7 +163,7 @@ impl<'a, K: ExactSizeIterator<Item = u64> + Clone, P: Iterator<Item = &'a [u8]>>
     pub fn mix(self) -> Bundle {
         let Self { header, sharding, keys, payloads, first_ask } = self;
         let (rows, numbers) = (keys.len(), first_ask.map_or(0, |_| u32::MAX.into()));
-        let layout = Layout::holding([sharding.last_key(), numbers, 0, 0, 0], header.payload_len());
+        let layout = Layout::holding([sharding.last_key(), numbers, 0, 0, 0], header.message_len());
         let (mut bytes, width) = (columns_for(layout, rows), |column| layout.width(column));
         scatter(column_of(&mut bytes, layout, rows, Column::Target), width(Column::Target), 0..rows, keys);
         let numbers = u64::from(first_ask.unwrap_or(0))..;
@@ -238,6 +239,37 @@ impl Packing {
     }
 }
 
+/// Consecutive messages of one shape among those to one destination.
+struct Stretch {
+    destination: Destination,
+    base_key: u64,
+    shape: Shape,
+}
+
+impl Stretch {
+    /// Appends the columns of the messages that begin at these slots.
+    fn write(&self, slots: &[&Envelope], firsts: &[u32], bytes: &mut Vec<u8>) -> (Base, Layout) {
+        let (headers, first) = (firsts.iter().map(|&at| slots[at as usize]), slots[firsts[0] as usize]);
+        let offset = |header: &Envelope| header.to_key.wrapping_sub(self.base_key);
+        let mut packing = Packing::new(first);
+        headers.clone().for_each(|header| packing.add(header, offset(header)));
+        let is_long = self.shape != Shape::Short;
+        if is_long {
+            packing.longest = 0;
+        }
+        let (columns, base, mut layout) = packing.write(headers.clone(), 0..firsts.len(), headers.map(offset));
+        bytes.extend_from_slice(&columns[..firsts.len() * layout.row_bytes()]);
+        if is_long {
+            layout = layout.with_payloads(first.message_len());
+            for &at in firsts {
+                let message = &slots[at as usize..][..layout.stride()];
+                append_payload(bytes, first.message_len(), message.iter().copied());
+            }
+        }
+        (Base { to_key: self.base_key, ..base }, layout)
+    }
+}
+
 /// Sorts envelopes by destination. It keeps its tables between calls.
 #[derive(Debug, Default)]
 pub struct Sorter {
@@ -250,8 +282,8 @@ pub struct Sorter {
 }
 
 impl Sorter {
-    /// `destination` is [`Destination::of`]. Returns `None` if an envelope has none, or the runs would be shorter than `mean_run_min`,
-    /// which is at least 2.
+    /// `destination` is [`Destination::of`]. Returns `None` if a message has none, or the runs would have fewer slots than
+    /// `mean_run_min`, which is at least 2.
     pub fn sort<'a>(
         &mut self,
         envelopes: impl ExactSizeIterator<Item = &'a Envelope> + Clone,
@@ -262,6 +294,10 @@ impl Sorter {
         let groups_max = rows / mean_run_min.max(2);
         self.clear((2 * groups_max).next_power_of_two());
         for envelope in envelopes.clone() {
+            if envelope.following_slots() > 0 {
+                let slots: Vec<&Envelope> = envelopes.collect();
+                return self.sort_with_long(&slots, groups_max, |at| destination(slots[at]));
+            }
             let (destination, base_key) = destination(envelope)?;
             let group = self.group_of(destination, base_key);
             if self.groups.len() > groups_max {
@@ -280,7 +316,60 @@ impl Sorter {
         Some(bundle(bytes, base, layout, rows, groups))
     }
 
-    /// The same if all are simple messages to one set, as one run for that set. Otherwise `None`.
+    /// The same for slots that may be of long messages, with a run and a layout for each stretch. `destination` is asked for the
+    /// first slot of each message, in order. Returns `None` if one is not whole, or there would be more than `runs_max` runs.
+    pub(crate) fn sort_with_long(
+        &mut self,
+        slots: &[&Envelope],
+        runs_max: usize,
+        mut destination: impl FnMut(usize) -> Option<(Destination, u64)>,
+    ) -> Option<Bundle> {
+        self.clear((2 * runs_max).next_power_of_two());
+        // `self.ends` has the last stretch of each destination, and `self.places` the stretch of each message.
+        let (mut stretches, mut ends, mut at) = (Vec::<Stretch>::new(), Vec::new(), 0);
+        while let Some(first) = slots.get(at) {
+            let (shape, message) = (Shape::of(first), slots.get(at..=at + first.slots_after())?);
+            if shape == Shape::Other || !message.is_sorted_by(|previous, next| next.continues(previous)) {
+                return None;
+            }
+            let ((destination, base_key), known) = (destination(at)?, self.groups.len());
+            let group = self.group_of(destination, base_key) as usize;
+            if group == known || stretches[self.ends[group] as usize].shape != shape {
+                if stretches.len() == runs_max {
+                    return None;
+                }
+                self.ends[group] = stretches.len() as u32;
+                stretches.push(Stretch { destination, base_key, shape });
+                ends.push(0);
+            }
+            ends[self.ends[group] as usize] += 1;
+            self.places.push(self.ends[group]);
+            at += message.len();
+        }
+        begin_groups(&mut ends);
+        let (mut firsts, mut at) = (vec![0; self.places.len()], 0);
+        for &stretch in &self.places {
+            firsts[next_row(&mut ends, stretch) as usize] = at as u32;
+            at += slots[at].slots_after() + 1;
+        }
+
+        let (mut bytes, mut start) = (Vec::with_capacity((slots.len() + firsts.len()) * PAYLOAD_BYTES_MAX), 0);
+        let write = |(stretch, end): (&Stretch, u32)| {
+            let (at, firsts) = (bytes.len(), &firsts[std::mem::replace(&mut start, end as usize)..end as usize]);
+            (at, firsts.len(), stretch.write(slots, firsts, &mut bytes))
+        };
+        let written: Vec<_> = stretches.iter().zip(ends).map(write).collect();
+        // The padding keeps the loads of the last rows fast.
+        bytes.extend_from_slice(&[0; PAYLOAD_BYTES_MAX]);
+        let buffer = Buffer::new(bytes);
+        let runs = stretches.iter().zip(written).map(|(stretch, (at, rows, (base, layout)))| {
+            let block = Block { base, layout, rows, bytes: &buffer.bytes()[at..] };
+            (stretch.destination, Run::new(&buffer, &block, 0..block.slots()))
+        });
+        Some(Bundle { runs: runs.collect(), buffer: buffer.clone(), messages: slots.len() })
+    }
+
+    /// As [`Sorter::sort`] if all are simple messages to one set, as one run for that set. Otherwise `None`.
     pub fn mix<'a>(envelopes: impl ExactSizeIterator<Item = &'a Envelope> + Clone) -> Option<Bundle> {
         let (rows, head) = (envelopes.len(), envelopes.clone().next()?);
         let mut packing = Packing::new(head);
@@ -327,6 +416,7 @@ mod tests {
     use ringfleet_abi::{ActorId, Flags, KeySpace, SessionId, SetId};
 
     use super::*;
+    use crate::long::tests::{message as long_message, messages as long_messages};
 
     const SET: SetId = SetId(3);
 
@@ -402,5 +492,52 @@ mod tests {
         assert!(sort(&all[..4]).is_none(), "the runs are too short");
         all[100].set_flags(Flags::REPLY.with(Flags::CONTROL));
         assert!(sort(&all).is_none());
+    }
+
+    #[test]
+    fn long_rows_are_sorted_or_mixed_with_one_row_for_each_message() {
+        let sharding = Sharding::new(KeySpace::Dense { count: 1000 }, 8);
+        for bytes in [33, 80, 512] {
+            let all = long_messages(0..300, bytes);
+            let messages = || all.chunks(bytes.div_ceil(32));
+            let joined = |message: &[Envelope]| message.iter().flat_map(|slot| slot.payload).take(bytes).collect();
+            let payloads: Vec<Vec<u8>> = messages().map(joined).collect();
+            let rows = || {
+                let (keys, payloads) =
+                    (messages().map(|message| message[0].to_key), payloads.iter().map(Vec::as_slice));
+                Rows { header: all[0], sharding, keys, payloads, first_ask: None }
+            };
+            let shard_of = |slot: &Envelope| destination(sharding, &Envelope { bits: 0, ..*slot }).unwrap().0;
+            assert_sorted(&rows().sort(), &all, shard_of);
+            assert_sorted(&rows().mix(), &all, |_| Destination::Set(SetId(1)));
+            assert_eq!(rows().sort().runs[0].1.layout().row_bytes(), 2 + bytes);
+        }
+    }
+
+    #[test]
+    fn a_destination_gets_a_run_for_each_stretch_of_one_shape() {
+        let publish = |number: u64, tag: u32, bytes| {
+            let to = ActorId::topic(tag);
+            long_message(number, bytes).into_iter().map(move |slot| Envelope {
+                to_set: to.set.0,
+                to_key: to.key,
+                ..slot
+            })
+        };
+        let both = |number| publish(number, 5, 80).chain(publish(number, 6, if number == 10 { 512 } else { 8 }));
+        let mut all: Vec<_> = (0..30).flat_map(both).collect();
+        let sort = |all: &[Envelope]| Sorter::default().sort(all.iter(), 2, |it| Destination::of(it, || None));
+        let bundle = sort(&all).unwrap();
+        let shapes = bundle.runs.iter().map(|(to, run)| (*to, run.messages(), run.layout().width(Column::Payload)));
+        let [five, six] = [5, 6].map(Destination::Topic);
+        assert_eq!(shapes.collect::<Vec<_>>(), [(five, 30, 80), (six, 10, 8), (six, 1, 512), (six, 19, 8)]);
+        for (to, tag) in [(five, 5), (six, 6)] {
+            let slots = bundle.runs.iter().filter(|(of, _)| *of == to).flat_map(|(_, run)| run.iter());
+            assert!(slots.eq(all.iter().copied().filter(|slot| slot.to_key == tag)));
+        }
+        assert_eq!(bundle.messages, all.len());
+        assert!(sort(&all[1..]).is_none() && sort(&all[..all.len() - 2]).is_none(), "a message is not whole");
+        all[5].hlc += 1;
+        assert!(sort(&all).is_none(), "a slot is of another message");
     }
 }
