@@ -18,7 +18,8 @@ macro_rules! templates {
 }
 
 templates!(sliding: Sliding "sliding", decay: Decay "decay", last: Last "last", distinct: Distinct "distinct",
-    quantiles: Quantiles "quantiles", top: Top "top", map: Keyed "map", alarm: Alarm "alarm");
+    quantiles: Quantiles "quantiles", top: Top "top", map: Keyed "map", alarm: Alarm "alarm",
+    rolling: Rolling "rolling", buckets: Buckets "buckets");
 
 /// Puts every method of every kind into the library's program.
 #[device_fn]
@@ -31,6 +32,8 @@ pub fn use_all(all: &mut Templates) {
     Top::__use_all(&mut all.top);
     Keyed::__use_all(&mut all.map);
     Alarm::__use_all(&mut all.alarm);
+    Rolling::__use_all(&mut all.rolling);
+    Buckets::__use_all(&mut all.buckets);
 }
 
 /// Describes each kind to the Python compiler: the name of its template, and the fields of its state.
@@ -50,12 +53,18 @@ pub fn summary_name(options: Vec<(String, String)>) -> PyResult<String> {
     Spec::of_options(&options).map(|spec| spec.to_string()).map_err(PyValueError::new_err)
 }
 
-/// Runs a method of the named summary. Returns the new state, and the bits of the method's result.
+/// Runs a method of the named summary. Returns the new state, and the bits of the method's result or of its fields.
 #[pyfunction]
-pub fn summary_call(name: &str, state: &[u8], method: &str, args: Vec<u64>) -> PyResult<(Vec<u8>, u64)> {
+pub fn summary_call(name: &str, state: &[u8], method: &str, args: Vec<u64>) -> PyResult<(Vec<u8>, Vec<u64>)> {
     let (spec, mut state) = (Spec::of_name(name).filter(|spec| spec.bytes() == state.len()), state.to_vec());
     let result = spec.and_then(|spec| spec.call(&mut state, method, &args));
     result.map(|result| (state, result)).ok_or_else(|| PyValueError::new_err(format!("{name} has no such `{method}`")))
+}
+
+/// The longest span with its lag that the named summary is read with, or `None` if it does not keep what the method needs.
+#[pyfunction]
+pub fn summary_reach_ms(name: &str, method: &str) -> Option<u64> {
+    Spec::of_name(name).filter(|spec| spec.keeps(method))?.length_ms()
 }
 
 /// Milliseconds of a duration such as `5m`.

@@ -3,7 +3,8 @@
 use ringfleet_actor::loaded::{Loaded, interpret};
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::testing::StateSlot;
-use ringfleet_actor::{ActorId, AnyBehaviour, Envelope, Flags, Hlc, Plain, SendBuffer, SetId, package};
+use ringfleet_actor::windows::{Stats, Totals};
+use ringfleet_actor::{ActorId, AnyBehaviour, Envelope, Flags, Hlc, Plain, SendBuffer, SetId, TypeDescriptor, package};
 use ringfleet_ir::summaries::Spec;
 
 #[summary(sliding = "40ms", buckets = 4, lateness = "20ms")]
@@ -12,6 +13,11 @@ struct Recent;
 struct Fading;
 #[summary(quantiles = 100, low = -50)]
 struct Spread;
+
+#[summary(rolling = "40ms", capacity = 30, buckets = 4)]
+struct Latest;
+#[summary(buckets = "40ms", step = "10ms", keep = "variance, maximum")]
+struct Lean;
 
 #[message]
 struct Event {
@@ -43,16 +49,31 @@ impl Features {
     }
 }
 
-fn on_host(name: &str, state: &mut [u8], method: &str, args: &[u64]) -> u64 {
-    Spec::of_name(name).and_then(|spec| spec.call(state, method, args)).expect("a method of a summary")
+#[actor(name = "test.spans")]
+#[derive(Default)]
+struct Spans {
+    latest: Latest,
+    lean: Lean,
+    stats: Stats,
+    totals: Totals,
+    distinct: u64,
 }
 
-#[test]
-fn summaries_give_the_same_bits_natively_interpreted_and_on_the_host() {
-    let ty = Features::TYPE_DESCRIPTOR;
+#[handlers]
+impl Spans {
+    fn on_event(&mut self, m: &Event, _ctx: &mut Ctx) {
+        self.latest.add(m.at_ms, m.value);
+        self.lean.add(m.at_ms, self.latest.totals(m.at_ms, 20, 0).mean);
+        self.stats = self.latest.stats(m.at_ms, 30, 5);
+        self.totals = self.lean.totals(m.at_ms, 30, 10);
+        self.distinct = self.latest.distinct(m.at_ms, 40, 0);
+    }
+}
+
+/// Runs 2,000 events that are out of order through native code, the interpreter and `on_host`, and compares the states.
+fn compare(ty: &'static TypeDescriptor, mut on_host: impl FnMut(&mut [u8], u64, f64)) {
     let loaded = Loaded::new(&package::of(ty).unwrap().to_bytes(), interpret).unwrap();
     let (mut native, mut interpreted, mut host) = (StateSlot::new(ty), StateSlot::new(ty), vec![0; ty.state_bytes]);
-    let [recent, fading, spread, results] = [0, 1, 2, 3].map(|at| ty.state[at].offset);
     let me = ActorId::new(SetId(1), 7);
     for step in 0..2000_u64 {
         let (at_ms, value) = (step + step * 7919 % 90, (step * 104_729 % 1801) as f64 / 10.0 - 60.0);
@@ -62,7 +83,36 @@ fn summaries_give_the_same_bits_natively_interpreted_and_on_the_host() {
         let mut ctx = Ctx::new(me, &message, Hlc(0), &mut sends, &mut draws);
         (ty.handle)(native.bytes_mut(), &message, &mut ctx).unwrap();
         loaded.handle(interpreted.bytes_mut(), &message, &mut ctx).unwrap();
+        on_host(&mut host, at_ms, value);
+        assert_eq!(native.bytes_mut()[..host.len()], host, "step {step}");
+        assert_eq!(interpreted.bytes_mut()[..host.len()], host, "step {step}");
+    }
+}
 
+#[test]
+fn windows_with_spans_give_the_same_bits_natively_interpreted_and_on_the_host() {
+    let [latest, lean] = ["rolling_105_40_30", "buckets_21_10_107"].map(|name| Spec::of_name(name).unwrap());
+    compare(Spans::TYPE_DESCRIPTOR, |host, at_ms, value| {
+        let (first, rest) = host.split_at_mut(latest.bytes());
+        let (second, results) = rest.split_at_mut(lean.bytes());
+        let mut rolling = |method, args: &[u64]| latest.call(first, method, args).unwrap();
+        rolling("add", &[at_ms, value.to_bits()]);
+        lean.call(second, "add", &[at_ms, rolling("mean", &[at_ms, 20, 0])[0]]);
+        let totals = lean.call(second, "totals", &[at_ms, 30, 10]).unwrap();
+        let words = [rolling("stats", &[at_ms, 30, 5]), totals, rolling("distinct", &[at_ms, 40, 0])].concat();
+        results.copy_from_slice(bytemuck::cast_slice(&words));
+    });
+}
+
+fn on_host(name: &str, state: &mut [u8], method: &str, args: &[u64]) -> u64 {
+    Spec::of_name(name).and_then(|spec| spec.call(state, method, args)).expect("a method of a summary")[0]
+}
+
+#[test]
+fn summaries_give_the_same_bits_natively_interpreted_and_on_the_host() {
+    let ty = Features::TYPE_DESCRIPTOR;
+    let [recent, fading, spread, results] = [0, 1, 2, 3].map(|at| ty.state[at].offset);
+    compare(ty, |host, at_ms, value| {
         let mut window =
             |method, args: &[u64]| on_host("sliding_6_10_4", &mut host[(recent + fading) / 2..], method, args);
         window("add", &[at_ms, value.to_bits()]);
@@ -72,7 +122,5 @@ fn summaries_give_the_same_bits_natively_interpreted_and_on_the_host() {
         let sum = on_host("decay_1_30_0", &mut host[fading..], "sum", &[at_ms]);
         let median = on_host("quantiles_196_48_90", &mut host[spread..], "quantile", &[0.5_f64.to_bits()]);
         host[results..].copy_from_slice(&[variance, sum, median].map(u64::to_le_bytes).concat());
-        assert_eq!(native.bytes_mut()[..host.len()], host, "step {step}");
-        assert_eq!(interpreted.bytes_mut()[..host.len()], host, "step {step}");
-    }
+    });
 }

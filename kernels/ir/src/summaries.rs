@@ -43,11 +43,11 @@ macro_rules! kind {
                 }
             }
 
-            pub(super) fn call(spec: super::Spec, mut bytes: &mut [u8], method: &str, args: &[u64]) -> Option<u64> {
+            pub(super) fn call(spec: super::Spec, mut bytes: &mut [u8], method: &str, args: &[u64]) -> Option<Vec<u64>> {
                 let mut state = Self::read(spec, bytes);
                 let result = match (method, args) {
                     $((stringify!($method), &[$($arg),*]) => {
-                        super::words::Word::to_word(state.$method($(super::words::Word::from_word($arg)),*))
+                        super::words::Words::into_words(state.$method($(super::words::Word::from_word($arg)),*))
                     })*
                     _ => return None,
                 };
@@ -60,12 +60,15 @@ macro_rules! kind {
 }
 
 mod alarm;
+mod buckets;
 mod decay;
 mod distinct;
 mod last;
 mod map;
 mod quantiles;
 mod readable;
+mod results;
+mod rolling;
 mod sliding;
 mod spec;
 #[cfg(test)]
@@ -95,6 +98,10 @@ pub enum Kind {
     Map,
     /// A timer in event time.
     Alarm,
+    /// The latest events, for exact statistics over any span.
+    Rolling,
+    /// Buckets with only the chosen statistics, for any span.
+    Buckets,
 }
 
 /// A field of a kind's state.
@@ -108,6 +115,8 @@ pub struct Field {
     pub is_array: bool,
 }
 
+type Call = fn(Spec, &mut [u8], &str, &[u64]) -> Option<Vec<u64>>;
+
 /// The source code and the state layout of a kind.
 #[derive(Debug)]
 pub struct Definition {
@@ -119,13 +128,13 @@ pub struct Definition {
     pub settings: [&'static str; 2],
     /// The fields of the state, in the order of their offsets.
     pub fields: &'static [Field],
-    call: fn(Spec, &mut [u8], &str, &[u64]) -> Option<u64>,
+    call: Call,
 }
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 8] =
-        [Self::Window, Self::Decay, Self::Last, Self::Distinct, Self::Quantiles, Self::Top, Self::Map, Self::Alarm];
+    pub const ALL: [Self; 10] =
+        [Self::Window, Self::Decay, Self::Last, Self::Distinct, Self::Quantiles, Self::Top, Self::Map, Self::Alarm, Self::Rolling, Self::Buckets];
 
     /// The kind's source code and state layout.
     #[must_use]
@@ -150,16 +159,19 @@ impl Kind {
             Self::Top => of!("top", top::Top, "", ""),
             Self::Map => of!("map", map::Map, "", ""),
             Self::Alarm => of!("alarm", alarm::Alarm, "", ""),
+            Self::Rolling => of!("rolling", rolling::Rolling, "length_ms", "capacity"),
+            Self::Buckets => of!("buckets", buckets::Buckets, "step_ms", "shape"),
         }
     }
 }
 
 impl Spec {
-    /// Runs a method on the host. The arguments and the result are the bits of numbers. `None` if there is no such method.
+    /// Runs a method on the host. The arguments are the bits of numbers, and so is the result, with a word for each field of a
+    /// struct. `None` if there is no such method.
     ///
     /// # Panics
     /// If `state` is shorter than [`Spec::bytes`].
-    pub fn call(self, state: &mut [u8], method: &str, args: &[u64]) -> Option<u64> {
+    pub fn call(self, state: &mut [u8], method: &str, args: &[u64]) -> Option<Vec<u64>> {
         (self.kind.definition().call)(self, state, method, args)
     }
 }

@@ -12,10 +12,10 @@ use syn::{Error, Expr, FnArg, ImplItem, ImplItemFn, Item, ItemStruct, Lit, Membe
 use crate::paths::actor_crate;
 
 /// The public methods of all kinds. Macros see no types, so no method of a number, string or vector may have one of these names.
-const MUTATING: [&str; 8] = ["add", "discard", "fires", "put", "reset", "set", "set_earliest", "set_latest"];
-const READING: [&str; 18] = [
-    "count", "covers", "end_ms", "error", "estimate", "has", "is_set", "key", "lookup", "maximum", "mean", "minimum",
-    "quantile", "sum", "time_ms", "value", "variance", "weight",
+const MUTATING: [&str; 9] = ["add", "add_item", "discard", "fires", "put", "reset", "set", "set_earliest", "set_latest"];
+const READING: [&str; 21] = [
+    "count", "covers", "distinct", "end_ms", "error", "estimate", "has", "is_set", "key", "lookup", "maximum", "mean",
+    "minimum", "quantile", "stats", "sum", "time_ms", "totals", "value", "variance", "weight",
 ];
 
 /// Whether the summary method of this name mutates its summary. `None` if no summary has such a method.
@@ -55,13 +55,21 @@ fn methods(definition: &Definition) -> Result<Vec<ImplItemFn>> {
     Ok(item.items.into_iter().filter_map(function).collect())
 }
 
-/// Rewrites a method's body for a free function: `self` becomes the parameter `it`, and the size and settings become constants.
+/// Rewrites a method for a free function: `self` becomes the parameter `it`, and the size and settings become constants.
+/// The structs of results get their full paths, since a user's own types may have their names.
 struct IntoFreeFunction<'a> {
     settings: [&'static str; 2],
     inner: &'a Ident,
 }
 
 impl VisitMut for IntoFreeFunction<'_> {
+    fn visit_path_mut(&mut self, path: &mut syn::Path) {
+        if path.is_ident("Totals") || path.is_ident("Stats") {
+            let krate = actor_crate();
+            *path = parse_quote!(#krate::windows::#path);
+        }
+    }
+
     fn visit_expr_mut(&mut self, expr: &mut Expr) {
         visit_mut::visit_expr_mut(self, expr);
         let is_own = |base: &Expr| matches!(base, Expr::Path(path) if path.path.is_ident("self"));
@@ -102,8 +110,9 @@ pub fn summary(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
         if field.is_array { quote!(#name: [#ty; #size]) } else { quote!(#name: #ty) }
     });
     let (mut functions, mut public, mut uses) = (Vec::new(), Vec::new(), Vec::new());
-    for ImplItemFn { attrs, vis, sig, mut block, .. } in methods(&definition)? {
-        IntoFreeFunction { settings: definition.settings, inner: &inner }.visit_block_mut(&mut block);
+    for mut item in methods(&definition)? {
+        IntoFreeFunction { settings: definition.settings, inner: &inner }.visit_impl_item_fn_mut(&mut item);
+        let ImplItemFn { attrs, vis, sig, block, .. } = item;
         let (method, function, output) = (&sig.ident, function_name(&sig.ident), &sig.output);
         let mutability = sig.receiver().and_then(|receiver| receiver.mutability);
         let params = sig.inputs.iter().filter_map(|it| if let FnArg::Typed(param) = it { Some(param) } else { None });
@@ -112,7 +121,7 @@ pub fn summary(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
             #[#krate::device_fn]
             fn #function(it: &#mutability #ident, #(#params),*) #output #block
         });
-        if vis == Visibility::Inherited {
+        if vis == Visibility::Inherited || !is_template && !spec.keeps(&method.to_string()) {
             continue;
         }
         let (names, types) = (params.iter().map(|it| &it.pat), params.iter().map(|it| &it.ty));

@@ -37,6 +37,10 @@ pub struct Spread;
 pub struct Heavy;
 #[summary(map = 4)]
 pub struct ByItem;
+#[summary(rolling = "200ms", capacity = 6, buckets = 2)]
+pub struct Exact;
+#[summary(buckets = "80ms", step = "20ms", keep = "mean, maximum")]
+pub struct Lean;
 
 #[plain]
 #[derive(Default)]
@@ -77,6 +81,8 @@ pub struct Every {
     spread: Spread,
     heavy: Heavy,
     by_item: ByItem,
+    exact: Exact,
+    lean: Lean,
     quiet: Alarm,
     alarms: u64,
     key: f64,
@@ -98,6 +104,8 @@ impl Every {
         self.spread.add(m.value);
         self.heavy.add(m.item % 7, 2);
         self.by_item.add(m.item % 6, m.value);
+        self.exact.add(m.at_ms, m.value);
+        self.lean.add(m.at_ms, self.exact.variance(m.at_ms, 150, 0));
         self.quiet.set_latest(m.at_ms + 30);
         self.key = self.recent.variance(m.at_ms);
         self.zero = -0.0;

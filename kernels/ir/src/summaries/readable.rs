@@ -1,11 +1,14 @@
 //! What `describe actor` and exports show in place of a summary's state.
 
 use super::alarm::Alarm;
+use super::buckets::Buckets;
 use super::decay::Decay;
 use super::distinct::Distinct;
 use super::last::Last;
 use super::map::Map;
 use super::quantiles::Quantiles;
+use super::results::Stats;
+use super::rolling::Rolling;
 use super::sliding::Window;
 use super::top::Top;
 use super::{Kind, Spec};
@@ -78,6 +81,33 @@ impl Spec {
                 let it = Alarm::read(self, state);
                 vec![("is_set", Flag(it.is_set())), ("time_ms", Whole(it.time_ms()))]
             }
+            Kind::Rolling => {
+                let it = Rolling::read(self, state);
+                let (at_ms, span_ms) = (it.end_ms(), self.length_ms().unwrap_or(0));
+                let mut readings = self.kept(at_ms, &it.stats(at_ms, span_ms, 0));
+                readings.push(("distinct", Whole(it.distinct(at_ms, span_ms, 0))));
+                readings.push(("covered", Flag(it.covers(at_ms, span_ms, 0))));
+                readings
+            }
+            Kind::Buckets => {
+                let it = Buckets::read(self, state);
+                self.kept(it.end_ms(), &it.stats(it.end_ms() - 1, self.length_ms().unwrap_or(0), 0))
+            }
         }
+    }
+
+    fn kept(self, end_ms: u64, it: &Stats) -> Vec<(&'static str, Reading)> {
+        use Reading::{Number, Whole};
+        let mut readings = vec![
+            ("end_ms", Whole(end_ms)),
+            ("count", Whole(it.count)),
+            ("sum", Number(it.sum)),
+            ("mean", Number(it.mean)),
+            ("variance", Number(it.variance)),
+            ("minimum", Number(it.minimum)),
+            ("maximum", Number(it.maximum)),
+        ];
+        readings.retain(|(name, _)| self.keeps(name));
+        readings
     }
 }

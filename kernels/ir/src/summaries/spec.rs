@@ -9,6 +9,13 @@ use super::Kind;
 /// About 100 years.
 const DURATION_MS_MAX: u64 = 36_500 * 86_400_000;
 const MANTISSA_BITS: u64 = 52;
+/// The words of a bucket of [`Kind::Rolling`], and those that a state has left for its events and buckets.
+const FOLDED_WORDS: u64 = 9;
+const ROLLING_WORDS_MAX: u64 = STATE_BYTES_MAX as u64 / 8 - 4;
+/// The statistics of [`Kind::Buckets`], each with the bits of the columns that it needs.
+const COLUMNS: [(&str, u64); 6] = [("count", 0), ("sum", 1), ("mean", 1), ("variance", 3), ("minimum", 4), ("maximum", 8)];
+/// Beyond its length, a ring of [`Kind::Buckets`] has the bucket that a window's start cuts, and one for late events.
+const SPARE_SLOTS: u64 = 2;
 
 /// A kind with its settings. Its text, such as `sliding_13_300000_12`, is stored in layouts and must keep its meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +76,47 @@ fn window(length: &str, span: u64, options: &mut Options<'_>) -> Result<(u64, [u
     Ok((span + lateness_ms.div_ceil(width_ms).max(1), [width_ms, span]))
 }
 
+fn positive_ms(name: &str, text: &str) -> Result<u64, String> {
+    Some(duration_ms(text)?).filter(|ms| *ms > 0).ok_or_else(|| format!("the {name} is at least 1ms"))
+}
+
+/// The size and the settings of an exact window. It has one more bucket than its length needs, for the one that an edge cuts.
+fn rolling(length: &str, options: &mut Options<'_>) -> Result<(u64, [u64; 2]), String> {
+    let capacity = count("capacity", options.take("capacity").unwrap_or("200"))?;
+    let buckets = count("buckets", options.take("buckets").unwrap_or("8"))?;
+    let folded = FOLDED_WORDS * (buckets + 1);
+    let most = ROLLING_WORDS_MAX.saturating_sub(folded) / 2;
+    if capacity > most {
+        return Err(format!(
+            "a state has at most {STATE_BYTES_MAX} bytes, which hold {most} events beside {buckets} buckets; lower `capacity` or `buckets`"
+        ));
+    }
+    Ok((2 * capacity + folded, [positive_ms("length", length)?, capacity]))
+}
+
+/// The size of lean buckets with this `shape`.
+fn lean_words(shape: u64) -> u64 {
+    (shape >> 4).div_ceil(2) + (shape >> 4) * u64::from((shape & 15).count_ones())
+}
+
+/// The size and the settings of lean buckets.
+fn lean(length: &str, options: &mut Options<'_>) -> Result<(u64, [u64; 2]), String> {
+    let step_ms = positive_ms("step", options.take("step").ok_or("`step` is missing, as in `step = \"1h\"`")?)?;
+    let slots = positive_ms("length", length)?.div_ceil(step_ms) + SPARE_SLOTS;
+    let mut shape = slots << 4;
+    for name in options.take("keep").unwrap_or("sum").split(',').map(str::trim) {
+        let known = COLUMNS.iter().find(|(known, _)| *known == name);
+        shape |= known.ok_or_else(|| format!("`keep` lists any of {}, not `{name}`", COLUMNS.map(|it| it.0).join(", ")))?.1;
+    }
+    let bytes = 8 * (1 + lean_words(shape));
+    if bytes > STATE_BYTES_MAX as u64 {
+        return Err(format!(
+            "{slots} buckets would take {bytes} bytes, and a state has at most {STATE_BYTES_MAX}; take a longer `step`, or keep less"
+        ));
+    }
+    Ok((lean_words(shape), [step_ms, shape]))
+}
+
 /// The size and the settings of a histogram that keeps the fewest mantissa bits with which it meets the error bound.
 fn quantiles(high: &str, options: &mut Options<'_>) -> Result<(u64, [u64; 2]), String> {
     let (low, error) = (options.number("low", 0.0)?, options.number("error", 0.05)?);
@@ -95,6 +143,8 @@ impl Spec {
                 (Kind::Window, window(value, span, &mut rest)?)
             }
             "tumbling" => (Kind::Window, window(value, 1, &mut rest)?),
+            "rolling" => (Kind::Rolling, rolling(value, &mut rest)?),
+            "buckets" => (Kind::Buckets, lean(value, &mut rest)?),
             "decay" => (Kind::Decay, (1, [duration_ms(value)?, 0])),
             "last" => (Kind::Last, (count(name, value)?, [0; 2])),
             "distinct" => (Kind::Distinct, (count(name, value)?, [0; 2])),
@@ -103,7 +153,7 @@ impl Spec {
             "map" => (Kind::Map, (count(name, value)?, [0; 2])),
             "alarm" if value.is_empty() => (Kind::Alarm, (1, [0; 2])),
             _ => {
-                let kinds = "sliding, tumbling, decay, last, distinct, quantiles, top or map";
+                let kinds = "sliding, tumbling, rolling, buckets, decay, last, distinct, quantiles, top or map";
                 return Err(format!("the first option is one of {kinds}, as in `sliding = \"1h\"`"));
             }
         };
@@ -132,6 +182,7 @@ impl Spec {
 
     fn check(self) -> Result<(), String> {
         let (size, [a, b]) = (self.size as u64, self.settings);
+        let is_duration = (1..=DURATION_MS_MAX).contains(&a);
         match self.kind {
             _ if size == 0 || self.bytes() > STATE_BYTES_MAX => Err(format!(
                 "it would take {} bytes for {size} entries, and a state has at most {STATE_BYTES_MAX}",
@@ -143,7 +194,30 @@ impl Spec {
                 Err(format!("the registers are a power of two from 16 to 2048, not {size}"))
             }
             Kind::Quantiles if !(40..=MANTISSA_BITS).contains(&a) || b >= size => Err("it has no range".to_owned()),
+            Kind::Rolling if !is_duration || !(1..size).contains(&b) || size < 2 * b + 2 * FOLDED_WORDS => {
+                Err("it has no window".to_owned())
+            }
+            Kind::Buckets if !is_duration || b >> 4 <= SPARE_SLOTS || size != lean_words(b) => {
+                Err("it has no window".to_owned())
+            }
             _ => Ok(()),
+        }
+    }
+
+    /// Whether the summary stores what this method needs. Lean buckets do so only for the statistics that they keep.
+    #[must_use]
+    pub fn keeps(self, method: &str) -> bool {
+        let needs = COLUMNS.iter().find(|(name, _)| *name == method).map_or(0, |(_, bits)| *bits);
+        self.kind != Kind::Buckets || self.settings[1] & needs == needs
+    }
+
+    /// The longest span with its lag, of a kind that is read with those.
+    #[must_use]
+    pub fn length_ms(self) -> Option<u64> {
+        match (self.kind, self.settings) {
+            (Kind::Rolling, [length_ms, _]) => Some(length_ms),
+            (Kind::Buckets, [step_ms, shape]) => Some(step_ms * ((shape >> 4) - SPARE_SLOTS)),
+            _ => None,
         }
     }
 

@@ -1,10 +1,12 @@
 //! Each kind against an exact computation over all of its events.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringfleet_seed::Rng;
 
 use super::{Kind, Reading, Spec};
+
+const STATISTICS: [&str; 6] = ["count", "sum", "mean", "variance", "minimum", "maximum"];
 
 struct Summary(Spec, Vec<u8>);
 
@@ -16,7 +18,7 @@ impl Summary {
     }
 
     fn call(&mut self, method: &str, args: &[u64]) -> u64 {
-        self.0.call(&mut self.1, method, args).unwrap()
+        self.0.call(&mut self.1, method, args).unwrap()[0]
     }
 
     fn call_f64(&mut self, method: &str, args: &[u64]) -> f64 {
@@ -73,6 +75,130 @@ fn the_minimum_and_maximum_of_a_window_are_exact_for_any_finite_floats() {
             window.call("add", &[second_ms, ascending[b]]);
             let found = ["minimum", "maximum"].map(|method| window.call(method, &[20]));
             assert_eq!(found, [ascending[a.min(b)], ascending[a.max(b)]]);
+        }
+    }
+}
+
+/// The count, sum, mean, variance, minimum and maximum of some values.
+fn statistics(values: &[f64]) -> [f64; 6] {
+    let (count, sum) = (values.len() as f64, values.iter().sum::<f64>());
+    let variance = values.iter().map(|it| (it - sum / count).powi(2)).sum::<f64>() / (count - 1.0).max(0.0);
+    let extreme = |pick: fn(f64, f64) -> f64| values.iter().copied().fold(f64::NAN, pick);
+    [count, sum, sum / count, variance, extreme(f64::min), extreme(f64::max)]
+}
+
+/// Checks the single methods, `totals` and `stats` against the values, and returns whether the window is covered.
+#[track_caller]
+fn assert_statistics(summary: &mut Summary, window: &[u64], values: &[f64]) -> bool {
+    let words = STATISTICS.map(|method| summary.call(method, window));
+    for (at, exact) in statistics(values).into_iter().enumerate() {
+        let found = if at == 0 { words[0] as f64 } else { f64::from_bits(words[at]) };
+        assert_near(found, if summary.0.keeps(STATISTICS[at]) { exact } else { f64::NAN }, 1e-4);
+    }
+    let covered = [summary.call("covers", window)];
+    assert_eq!(summary.0.call(&mut summary.1, "totals", window), Some([&words[..3], &covered].concat()));
+    assert_eq!(summary.0.call(&mut summary.1, "stats", window), Some([&words[..], &covered].concat()));
+    covered == [1]
+}
+
+#[test]
+fn a_rolling_window_is_exact_wherever_it_has_all_events_and_says_where_that_is() {
+    let mut rng = Rng::seeded();
+    for capacity in [1, 2, 16] {
+        let mut rolling = Summary::new(&[("rolling", "40ms"), ("capacity", &capacity.to_string())]);
+        let (mut events, mut now, mut covered) = (Vec::<(u64, f64)>::new(), 0, 0);
+        for _ in 0..1500 {
+            now += if rng.below(20) == 0 { rng.below(100) } else { rng.below(3) };
+            let (at, value) = (now.saturating_sub(rng.below(3) * rng.below(20)), 1e9 + rng.below(10) as f64);
+            events.insert(events.partition_point(|it| it.0 > at), (at, value));
+            let within = events.iter().filter(|it| it.0 + 40 > events[0].0).count();
+            assert_eq!(rolling.call("add", &[at, value.to_bits()]), u64::from(within <= capacity));
+
+            let window @ [read, span, lag] = [(now + 5).saturating_sub(rng.below(10)), rng.below(30), rng.below(2) * rng.below(10)];
+            let is_empty = span == 0 || lag > read;
+            let is_covered = is_empty || events.get(capacity).is_none_or(|it| it.0 + lag + span <= read);
+            assert_eq!(rolling.call("covers", &window), u64::from(is_covered));
+            if is_covered {
+                let within = events.iter().filter(|it| it.0 + lag <= read && it.0 + lag + span > read);
+                let values = Vec::from_iter(within.map(|it| it.1));
+                covered += u64::from(assert_statistics(&mut rolling, &window, &values));
+                let distinct = BTreeSet::from_iter(values.iter().map(|it| it.to_bits()));
+                assert_eq!(rolling.call("distinct", &window), distinct.len() as u64);
+            }
+        }
+        assert!((100..1480).contains(&covered), "{covered}");
+    }
+}
+
+#[test]
+fn the_order_of_additions_changes_no_bit_of_an_exact_result() {
+    let mut rng = Rng::seeded();
+    let mut events = Vec::from_iter((0..120).map(|_| [rng.below(60), (1.0 / (1 + rng.below(1000)) as f64).to_bits()]));
+    let mut results = BTreeSet::new();
+    for _ in 0..10 {
+        (1..events.len()).for_each(|at| events.swap(at, rng.below(at as u64 + 1) as usize));
+        let mut rolling = Summary::new(&[("rolling", "60ms"), ("capacity", "80")]);
+        events.iter().for_each(|event| _ = rolling.call("add", event));
+        let spans = (1..=60).map(|span| rolling.0.call(&mut rolling.1, "stats", &[59, span, 0]).unwrap());
+        // Beyond the capacity, the count and the extremes are still the same.
+        results.insert(Vec::from_iter(spans.map(|it| if it[6] == 1 { it } else { vec![it[0], it[4], it[5]] })));
+    }
+    assert_eq!(results.len(), 1);
+}
+
+#[test]
+fn beyond_its_capacity_a_rolling_window_estimates_only_the_buckets_that_an_edge_cuts() {
+    let (mut rng, mut errors) = (Rng::seeded(), Vec::new());
+    for _ in 0..30 {
+        let mut rolling = Summary::new(&[("rolling", "800ms"), ("capacity", "20")]);
+        let values = Vec::from_iter((0..1200).map(|_| 1e6 + rng.below(600) as f64));
+        (0..).zip(&values).for_each(|(at, value)| _ = rolling.call("add", &[at, value.to_bits()]));
+        assert!(!assert_statistics(&mut rolling, &[1199, 800, 0], &values[400..]));
+        assert!(!assert_statistics(&mut rolling, &[1199, 300, 200], &values[700..1000]));
+
+        let (cut, exact, outer) = ([1199, 750, 0], statistics(&values[450..]), statistics(&values[400..]));
+        assert_eq!(rolling.call("count", &cut), 750);
+        assert_near(rolling.call_f64("mean", &cut), exact[2], 10.0);
+        assert_near(rolling.call_f64("variance", &cut), exact[3], 0.1 * exact[3]);
+        assert_eq!(["minimum", "maximum"].map(|method| rolling.call_f64(method, &cut)), outer[4..]);
+        let distinct = BTreeSet::from_iter(values[400..].iter().map(|it| it.to_bits())).len();
+        errors.push(rolling.call("distinct", &[1199, 800, 0]) as f64 / distinct as f64 - 1.0);
+    }
+    let error = (errors.iter().map(|it| it * it).sum::<f64>() / 30.0).sqrt();
+    assert!(error < 1.5 * 0.18, "{error}");
+}
+
+#[test]
+fn a_rolling_window_tells_items_apart_by_all_their_bits() {
+    let mut rolling = Summary::new(&[("rolling", "1s"), ("capacity", "245"), ("buckets", "1")]);
+    (0..245).for_each(|at| assert_eq!(rolling.call("add_item", &[at, u64::MAX - at % 240]), 1));
+    assert_eq!(["count", "distinct"].map(|method| rolling.call(method, &[244, 1000, 0])), [245, 240]);
+    assert!(STATISTICS[1..].iter().all(|method| rolling.call_f64(method, &[244, 1000, 0]).is_nan()));
+    rolling.call("reset", &[]);
+    assert!(rolling.1.iter().all(|byte| *byte == 0));
+}
+
+#[test]
+fn lean_buckets_match_an_exact_computation_for_every_choice_of_statistics() {
+    let mut rng = Rng::seeded();
+    for choice in 0..16 {
+        let chosen = ["sum", "variance", "minimum", "maximum"].into_iter().enumerate();
+        let keep = chosen.filter(|(bit, _)| (choice >> bit) & 1 == 1).fold("count".to_owned(), |all, it| all + "," + it.1);
+        let mut buckets = Summary::new(&[("buckets", "50ms"), ("step", "10ms"), ("keep", &keep)]);
+        let (mut kept, mut now, mut newest) = (Vec::new(), 0, 0);
+        for _ in 0..400 {
+            now += if rng.below(50) == 0 { rng.below(200) } else { rng.below(4) };
+            let (at, value) = (now.saturating_sub(rng.below(80)), rng.below(100) as f64 - 1e9);
+            newest = newest.max(at / 10);
+            kept.push((at / 10, value));
+            assert_eq!(buckets.call("add", &[at, value.to_bits()]), u64::from(at / 10 + 7 > newest));
+            kept.retain(|(bucket, _)| bucket + 7 > newest);
+
+            let window @ [read, span, lag] = [(now + 20).saturating_sub(rng.below(40)), 1 + rng.below(60), rng.below(2) * rng.below(30)];
+            let end = if lag == 0 { read / 10 + 1 } else { (read + 1).saturating_sub(lag) / 10 };
+            let range = (read + 1).saturating_sub(lag + span) / 10..end;
+            let values = Vec::from_iter(kept.iter().filter(|it| range.contains(&it.0)).map(|it| it.1));
+            assert_eq!(assert_statistics(&mut buckets, &window, &values), range.is_empty() || range.start + 7 > newest);
         }
     }
 }
@@ -177,7 +303,11 @@ fn no_state_and_no_argument_makes_a_method_panic() {
     let mut rng = Rng::seeded();
     let mut extreme = || [0, 1, 3, u64::MAX, f64::INFINITY.to_bits(), rng.draw()][rng.below(6) as usize];
     for kind in Kind::ALL {
-        let spec = Spec { kind, size: 16, settings: [if kind == Kind::Quantiles { 50 } else { 1 }, 3] };
+        let spec = match kind {
+            Kind::Rolling => Summary::new(&[("rolling", "2ms"), ("capacity", "3"), ("buckets", "2")]).0,
+            Kind::Buckets => Summary::new(&[("buckets", "3ms"), ("step", "1ms"), ("keep", "variance, minimum, maximum")]).0,
+            _ => Spec { kind, size: 16, settings: [if kind == Kind::Quantiles { 50 } else { 1 }, 3] },
+        };
         let public = kind.definition().text.split("pub fn ").skip(1);
         for (method, params) in public.filter_map(|text| text.split(')').next()?.split_once('(')) {
             for _ in 0..200 {
@@ -196,12 +326,24 @@ fn stored_names_keep_their_meaning_and_bad_options_say_why() {
     assert_eq!(name(&[("sliding", "1h")]).unwrap(), "sliding_13_300000_12 480");
     assert_eq!(name(&[("tumbling", "1d"), ("lateness", "25h")]).unwrap(), "sliding_3_86400000_1 120");
     assert_eq!(name(&[("quantiles", "1000"), ("low", "-3")]).unwrap(), "quantiles_193_48_33 800");
+    assert_eq!(name(&[("rolling", "30d")]).unwrap(), "rolling_481_2592000000_200 3880");
+    assert_eq!(name(&[("rolling", "1s"), ("capacity", "245"), ("buckets", "1")]).unwrap(), "rolling_508_1000_245 4096");
+    assert_eq!(name(&[("buckets", "30d"), ("step", "1d")]).unwrap(), "buckets_48_86400000_513 392");
+    assert_eq!(name(&[("buckets", "61m"), ("step", "1h"), ("keep", "count")]).unwrap(), "buckets_2_3600000_64 24");
+    for damaged in ["rolling_20_5_2", "rolling_20_0_1", "rolling_20_5_18446744073709551615", "buckets_2_5_65", "buckets_1_5_32"] {
+        assert_eq!(Spec::of_name(damaged), None);
+    }
     for (options, cause) in [
         (&[("sliding", "1s"), ("buckets", "7")][..], "divided into 7"),
         (&[("sliding", "1 hour")], "no duration"),
         (&[("sliding", "1h"), ("lateness", "1000d")], "at most 4096"),
         (&[("distinct", "100")], "power of two"),
         (&[("top", "4"), ("buckets", "2")], "no further option"),
+        (&[("rolling", "0s")], "the length is at least 1ms"),
+        (&[("rolling", "1d"), ("capacity", "214")], "hold 213 events"),
+        (&[("buckets", "1d")], "`step` is missing"),
+        (&[("buckets", "30d"), ("step", "1h")], "722 buckets would take 8672 bytes"),
+        (&[("buckets", "1d"), ("step", "1h"), ("keep", "sum, median")], "not `median`"),
         (&[], "one of sliding"),
     ] {
         assert!(name(options).unwrap_err().contains(cause), "{options:?}");

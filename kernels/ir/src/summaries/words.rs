@@ -6,6 +6,17 @@ pub(super) trait Word {
     fn to_word(self) -> u64;
 }
 
+/// The result of a method.
+pub(super) trait Words {
+    fn into_words(self) -> Vec<u64>;
+}
+
+impl<T: Word> Words for T {
+    fn into_words(self) -> Vec<u64> {
+        vec![self.to_word()]
+    }
+}
+
 macro_rules! words {
     ($($ty:ty: |$bits:pat_param| $of:expr, |$value:pat_param| $to:expr;)*) => { $(
         impl Word for $ty {
