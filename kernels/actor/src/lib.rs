@@ -51,6 +51,7 @@
 //! | [`ctx`], [`address`], [`sends`] | a handler's context, its destinations, and the buffer of its sends |
 //! | [`reduction`] | reductions and barriers over a set |
 //! | [`event_time`] | watermarks and alarms; [`macro@summary`] declares windows and sketches |
+//! | [`windows`] | the results of windows that are read with a span |
 //! | [`table`] | shared tables and models |
 //! | [`descriptor`] | runtime descriptions of types |
 //! | [`package`] | types as files, for a running cluster |
@@ -95,6 +96,7 @@ mod scorer;
 pub mod sends;
 pub mod table;
 pub mod testing;
+pub mod windows;
 
 #[doc(hidden)]
 pub mod __private;

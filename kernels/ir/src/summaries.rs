@@ -133,8 +133,18 @@ pub struct Definition {
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 10] =
-        [Self::Window, Self::Decay, Self::Last, Self::Distinct, Self::Quantiles, Self::Top, Self::Map, Self::Alarm, Self::Rolling, Self::Buckets];
+    pub const ALL: [Self; 10] = [
+        Self::Window,
+        Self::Decay,
+        Self::Last,
+        Self::Distinct,
+        Self::Quantiles,
+        Self::Top,
+        Self::Map,
+        Self::Alarm,
+        Self::Rolling,
+        Self::Buckets,
+    ];
 
     /// The kind's source code and state layout.
     #[must_use]

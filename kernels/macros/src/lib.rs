@@ -133,8 +133,9 @@ pub fn reduction(attr: TokenStream, item: TokenStream) -> TokenStream {
 
 /// Declares a window or a sketch, for fields of a state: `#[summary(sliding = "1h", buckets = 12)] struct Hour;`.
 ///
-/// The first option is `sliding`, `tumbling`, `decay`, `last`, `distinct`, `quantiles`, `top` or `map`. A handler calls the methods of a
-/// field as `self.spent.add(..)`, and those of any other place as `Hour::add(&mut place, ..)`. Elsewhere they give a `Call`, which is `run`.
+/// The first option is `rolling`, `buckets`, `sliding`, `tumbling`, `decay`, `last`, `distinct`, `quantiles`, `top` or `map`.
+/// A handler calls the methods of a field as `self.spent.add(..)`, and those of any other place as `Hour::add(&mut place, ..)`.
+/// Elsewhere they give a `Call`, which is `run`.
 #[proc_macro_attribute]
 pub fn summary(attr: TokenStream, item: TokenStream) -> TokenStream {
     summary::summary(attr.into(), item.into()).unwrap_or_else(|error| error.into_compile_error()).into()

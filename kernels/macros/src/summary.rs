@@ -12,7 +12,8 @@ use syn::{Error, Expr, FnArg, ImplItem, ImplItemFn, Item, ItemStruct, Lit, Membe
 use crate::paths::actor_crate;
 
 /// The public methods of all kinds. Macros see no types, so no method of a number, string or vector may have one of these names.
-const MUTATING: [&str; 9] = ["add", "add_item", "discard", "fires", "put", "reset", "set", "set_earliest", "set_latest"];
+const MUTATING: [&str; 9] =
+    ["add", "add_item", "discard", "fires", "put", "reset", "set", "set_earliest", "set_latest"];
 const READING: [&str; 21] = [
     "count", "covers", "distinct", "end_ms", "error", "estimate", "has", "is_set", "key", "lookup", "maximum", "mean",
     "minimum", "quantile", "stats", "sum", "time_ms", "totals", "value", "variance", "weight",

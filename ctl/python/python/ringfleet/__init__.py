@@ -62,6 +62,7 @@ from ._local import LocalCluster
 from ._native import __version__
 from ._producers import Producer
 from ._reading import Input
+from ._rolling import Buckets, Rolling, Stats, Totals
 from ._row_counts import RowCounts
 from ._scorer import Scorer
 from ._summaries import Alarm, Decay, Distinct, Last, Map, Quantiles, Sliding, Top, Tumbling
@@ -74,6 +75,7 @@ __all__ = [
     "ArrowStream",
     "Batch",
     "Bounded",
+    "Buckets",
     "BusyError",
     "CompileError",
     "ConfigError",
@@ -105,11 +107,13 @@ __all__ = [
     "Reply",
     "ReplyTo",
     "RewindError",
+    "Rolling",
     "RowCounts",
     "Scorer",
     "SharedTable",
     "Sliding",
     "State",
+    "Stats",
     "StreamError",
     "Subscription",
     "Sum",
@@ -120,6 +124,7 @@ __all__ = [
     "Top",
     "Topic",
     "TopicReader",
+    "Totals",
     "Tumbling",
     "UnknownOutcomeError",
     "Watermark",

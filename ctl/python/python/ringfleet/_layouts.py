@@ -397,7 +397,8 @@ def _example(it: dataclasses.Field[Any]) -> Callable[[], object] | None:
 
 
 def _is_summary(annotation: object) -> bool:
-    return isinstance(annotation, type) and annotation.__module__ == f"{__package__}._summaries"
+    modules = (f"{__package__}._summaries", f"{__package__}._rolling")
+    return isinstance(annotation, type) and annotation.__module__ in modules and not declaration(annotation)
 
 
 def _summary(it: dataclasses.Field[Any], annotation: object, declared: Declaration) -> SummaryType | None:

@@ -118,7 +118,95 @@ class _Spans(Summary):
             lag: How long before `at_ms` the window ends, in the same forms.
             closed: Which edges belong to the window, as in pandas: "right", "left", "both" or "neither".
         """
-@@READERS@@
+
+    @_reader
+    def sum(self, at_ms: int, span: int | Duration, lag: int | Duration = 0, closed: Closed = "right") -> float:
+        """Returns the sum of the values in a window, which is 0 if it is empty.
+
+        Args:
+            at_ms: The time of the question.
+            span: As for `count`.
+            lag: As for `count`.
+            closed: As for `count`.
+        """
+
+    @_reader
+    def mean(self, at_ms: int, span: int | Duration, lag: int | Duration = 0, closed: Closed = "right") -> float:
+        """Returns the mean of the values in a window, or NaN if it is empty.
+
+        Args:
+            at_ms: The time of the question.
+            span: As for `count`.
+            lag: As for `count`.
+            closed: As for `count`.
+        """
+
+    @_reader
+    def variance(self, at_ms: int, span: int | Duration, lag: int | Duration = 0, closed: Closed = "right") -> float:
+        """Returns the sample variance of the values in a window, or NaN if there are fewer than two.
+
+        Args:
+            at_ms: The time of the question.
+            span: As for `count`.
+            lag: As for `count`.
+            closed: As for `count`.
+        """
+
+    @_reader
+    def minimum(self, at_ms: int, span: int | Duration, lag: int | Duration = 0, closed: Closed = "right") -> float:
+        """Returns the least value in a window, or NaN if it is empty.
+
+        Args:
+            at_ms: The time of the question.
+            span: As for `count`.
+            lag: As for `count`.
+            closed: As for `count`.
+        """
+
+    @_reader
+    def maximum(self, at_ms: int, span: int | Duration, lag: int | Duration = 0, closed: Closed = "right") -> float:
+        """Returns the greatest value in a window, or NaN if it is empty.
+
+        Args:
+            at_ms: The time of the question.
+            span: As for `count`.
+            lag: As for `count`.
+            closed: As for `count`.
+        """
+
+    @_reader
+    def covers(self, at_ms: int, span: int | Duration, lag: int | Duration = 0, closed: Closed = "right") -> bool:
+        """Returns whether a window is whole: `Rolling` has each of its events, and `Buckets` each of its buckets.
+
+        Args:
+            at_ms: The time of the question.
+            span: As for `count`.
+            lag: As for `count`.
+            closed: As for `count`.
+        """
+
+    @_reader
+    def totals(self, at_ms: int, span: int | Duration, lag: int | Duration = 0, closed: Closed = "right") -> Totals:
+        """Returns the count, the sum and the mean of a window, for the cost of one of them.
+
+        Args:
+            at_ms: The time of the question.
+            span: As for `count`.
+            lag: As for `count`.
+            closed: As for `count`.
+        """
+
+    @_reader
+    def stats(self, at_ms: int, span: int | Duration, lag: int | Duration = 0, closed: Closed = "right") -> Stats:
+        """Returns every statistic of a window's values, for the cost of the variance.
+
+        Args:
+            at_ms: The time of the question.
+            span: As for `count`.
+            lag: As for `count`.
+            closed: As for `count`.
+        """
+
 
 class Rolling(_Spans):
     """An exact window: the latest events, for statistics over any span and lag, as pandas' `rolling` has them.
@@ -180,7 +268,14 @@ class Rolling(_Spans):
     @_reader
     def distinct(self, at_ms: int, span: int | Duration, lag: int | Duration = 0, closed: Closed = "right") -> int:
         """Returns the number of distinct values or items in a window.
-@@ARGS@@
+
+        Args:
+            at_ms: The time of the question.
+            span: As for `count`.
+            lag: As for `count`.
+            closed: As for `count`.
+        """
+
     @native_method
     def end_ms(self) -> int:
         """Returns the time of the latest event, or 0."""

@@ -5,6 +5,7 @@ The classes only declare the methods. Both CPython and compiled handlers run the
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import inspect
 import operator
@@ -28,7 +29,7 @@ def duration_text(duration: Duration) -> str:
     return str(duration)
 
 
-def _bits(value: Any, annotation: str) -> int:
+def bits_of(value: Any, annotation: str) -> int:
     """Returns an argument as the 64-bit word that the native code takes."""
     if annotation == "float":
         bits: int = struct.unpack("<Q", struct.pack("<d", value))[0]
@@ -40,7 +41,13 @@ def _bits(value: Any, annotation: str) -> int:
     return operator.index(value)
 
 
-def _method(stub: _F) -> _F:
+def _value_of(bits: int, annotation: str) -> Any:
+    if annotation == "float":
+        return struct.unpack("<d", struct.pack("<Q", bits))[0]
+    return {"bool": bool(bits), "None": None}.get(annotation, bits)
+
+
+def native_method(stub: _F) -> _F:
     """Replaces a stub with a call of the native method of the same name. The annotations give the conversions."""
     signature = inspect.signature(stub)
 
@@ -48,10 +55,8 @@ def _method(stub: _F) -> _F:
     def call(self: Summary, *arguments: Any, **keywords: Any) -> Any:
         bound = signature.bind(self, *arguments, **keywords)
         bound.apply_defaults()
-        words = [_bits(it, signature.parameters[name].annotation) for name, it in list(bound.arguments.items())[1:]]
-        self._state, bits = _native.summary_call(self._type.name, self._state, stub.__name__, words)
-        number = struct.unpack("<d", struct.pack("<Q", bits))[0]
-        return {"float": number, "int": bits, "bool": bool(bits), "None": None}[signature.return_annotation]
+        words = [bits_of(it, signature.parameters[name].annotation) for name, it in list(bound.arguments.items())[1:]]
+        return self._call(stub.__name__, words, signature.return_annotation)
 
     return cast(_F, call)
 
@@ -76,6 +81,14 @@ class Summary:
         self._type = summary_type(cls, name)
         self._state = bytes(size(self._type))
 
+    def _call(self, method: str, arguments: list[int], gives: str | type) -> Any:
+        """Runs a native method. `gives` is the annotation of its result, or the class if that is a record."""
+        self._state, words = _native.summary_call(self._type.name, self._state, method, arguments)
+        words = words if isinstance(words, list) else [words]
+        if isinstance(gives, str):
+            return _value_of(words[0], gives)
+        return gives(*(_value_of(bits, str(it.type)) for bits, it in zip(words, dataclasses.fields(gives), strict=True)))
+
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Summary) and (self._type, self._state) == (other._type, other._state)
 
@@ -87,13 +100,13 @@ class Summary:
     def __repr__(self) -> str:
         return f"<ringfleet.{type(self).__name__} {self._type.name}>"
 
-    @_method
+    @native_method
     def reset(self) -> None:
         """Empties the summary, or cancels the alarm."""
 
 
 class _Window(Summary):
-    @_method
+    @native_method
     def add(self, at_ms: int, value: float = 1.0) -> bool:
         """Adds an event to its bucket.
 
@@ -105,7 +118,7 @@ class _Window(Summary):
             False if that bucket has expired.
         """
 
-    @_method
+    @native_method
     def count(self, at_ms: int) -> int:
         """Returns the number of events in the window.
 
@@ -113,7 +126,7 @@ class _Window(Summary):
             at_ms: The window ends with the bucket of this time.
         """
 
-    @_method
+    @native_method
     def sum(self, at_ms: int) -> float:
         """Returns the sum of the values in the window.
 
@@ -121,7 +134,7 @@ class _Window(Summary):
             at_ms: The window ends with the bucket of this time.
         """
 
-    @_method
+    @native_method
     def mean(self, at_ms: int) -> float:
         """Returns the mean of the values in the window, or NaN if it is empty.
 
@@ -129,7 +142,7 @@ class _Window(Summary):
             at_ms: The window ends with the bucket of this time.
         """
 
-    @_method
+    @native_method
     def variance(self, at_ms: int) -> float:
         """Returns the sample variance of the values in the window, or NaN if there are fewer than two.
 
@@ -137,7 +150,7 @@ class _Window(Summary):
             at_ms: The window ends with the bucket of this time.
         """
 
-    @_method
+    @native_method
     def minimum(self, at_ms: int) -> float:
         """Returns the least value in the window, or NaN if it is empty.
 
@@ -145,7 +158,7 @@ class _Window(Summary):
             at_ms: The window ends with the bucket of this time.
         """
 
-    @_method
+    @native_method
     def maximum(self, at_ms: int) -> float:
         """Returns the greatest value in the window, or NaN if it is empty.
 
@@ -153,7 +166,7 @@ class _Window(Summary):
             at_ms: The window ends with the bucket of this time.
         """
 
-    @_method
+    @native_method
     def covers(self, at_ms: int) -> bool:
         """Returns whether no bucket of the window has expired.
 
@@ -161,7 +174,7 @@ class _Window(Summary):
             at_ms: The window ends with the bucket of this time.
         """
 
-    @_method
+    @native_method
     def end_ms(self) -> int:
         """Returns the end of the bucket of the latest event."""
 
@@ -233,7 +246,7 @@ class Decay(Summary):
     def __init__(self, half_life: Duration) -> None:
         super().__init__(decay=duration_text(half_life))
 
-    @_method
+    @native_method
     def add(self, at_ms: int, value: float = 1.0) -> None:
         """Adds an event with the weight of its age.
 
@@ -242,7 +255,7 @@ class Decay(Summary):
             value: Its value. One that is not finite is skipped.
         """
 
-    @_method
+    @native_method
     def sum(self, at_ms: int) -> float:
         """Returns the weighted sum.
 
@@ -250,7 +263,7 @@ class Decay(Summary):
             at_ms: The time of the weights, unless the latest event is later.
         """
 
-    @_method
+    @native_method
     def weight(self, at_ms: int) -> float:
         """Returns the sum of the weights, which is a decaying count.
 
@@ -258,11 +271,11 @@ class Decay(Summary):
             at_ms: As for `sum`.
         """
 
-    @_method
+    @native_method
     def mean(self) -> float:
         """Returns the weighted mean, or NaN."""
 
-    @_method
+    @native_method
     def end_ms(self) -> int:
         """Returns the time of the latest event."""
 
@@ -287,7 +300,7 @@ class Last(Summary):
     def __init__(self, size: int) -> None:
         super().__init__(last=size)
 
-    @_method
+    @native_method
     def add(self, at_ms: int, value: float) -> bool:
         """Inserts an event by its time.
 
@@ -299,11 +312,11 @@ class Last(Summary):
             False if the list is full and all its events are later.
         """
 
-    @_method
+    @native_method
     def count(self) -> int:
         """Returns the number of values in the list."""
 
-    @_method
+    @native_method
     def value(self, age: int = 0) -> float:
         """Returns a value, or NaN if there is none.
 
@@ -311,7 +324,7 @@ class Last(Summary):
             age: Its index, where 0 is the latest.
         """
 
-    @_method
+    @native_method
     def time_ms(self, age: int = 0) -> int:
         """Returns the time of a value, or 0 if there is none.
 
@@ -319,11 +332,11 @@ class Last(Summary):
             age: Its index, where 0 is the latest.
         """
 
-    @_method
+    @native_method
     def sum(self) -> float:
         """Returns the sum of the values."""
 
-    @_method
+    @native_method
     def mean(self) -> float:
         """Returns the mean of the values, or NaN if there is none."""
 
@@ -348,7 +361,7 @@ class Distinct(Summary):
     def __init__(self, registers: int = 256) -> None:
         super().__init__(distinct=registers)
 
-    @_method
+    @native_method
     def add(self, item: int | str) -> None:
         """Adds an item.
 
@@ -356,7 +369,7 @@ class Distinct(Summary):
             item: An `rf.u64` or a text. Here and as a key of `Top` and `Map`, a text stands for its 64-bit FNV-1a hash.
         """
 
-    @_method
+    @native_method
     def estimate(self) -> float:
         """Returns the estimated number of distinct items."""
 
@@ -383,7 +396,7 @@ class Quantiles(Summary):
     def __init__(self, high: float, *, low: float = 0.0, error: float = 0.05) -> None:
         super().__init__(quantiles=high, low=low, error=error)
 
-    @_method
+    @native_method
     def add(self, value: float) -> bool:
         """Counts a value.
 
@@ -394,11 +407,11 @@ class Quantiles(Summary):
             False if it is out of range.
         """
 
-    @_method
+    @native_method
     def count(self) -> int:
         """Returns the number of values."""
 
-    @_method
+    @native_method
     def quantile(self, q: float) -> float:
         """Returns an approximate quantile, by nearest rank, or NaN without values.
 
@@ -427,7 +440,7 @@ class Top(Summary):
     def __init__(self, size: int) -> None:
         super().__init__(top=size)
 
-    @_method
+    @native_method
     def add(self, key: int | str, weight: int = 1) -> None:
         """Adds to the weight of a key.
 
@@ -436,11 +449,11 @@ class Top(Summary):
             weight: The amount to add.
         """
 
-    @_method
+    @native_method
     def count(self) -> int:
         """Returns the number of listed keys."""
 
-    @_method
+    @native_method
     def key(self, rank: int = 0) -> int:
         """Returns a listed key, a text's hash, or 0 if there is none.
 
@@ -448,7 +461,7 @@ class Top(Summary):
             rank: Its index, where 0 is the heaviest.
         """
 
-    @_method
+    @native_method
     def weight(self, rank: int = 0) -> int:
         """Returns an upper bound on the weight of a listed key, or 0 if there is none.
 
@@ -456,7 +469,7 @@ class Top(Summary):
             rank: Its index, where 0 is the heaviest.
         """
 
-    @_method
+    @native_method
     def error(self, rank: int = 0) -> int:
         """Returns the most by which `weight` overestimates a listed key.
 
@@ -464,7 +477,7 @@ class Top(Summary):
             rank: Its index, where 0 is the heaviest.
         """
 
-    @_method
+    @native_method
     def estimate(self, key: int | str) -> int:
         """Returns an upper bound on the weight of a key if it is listed, or else 0.
 
@@ -495,7 +508,7 @@ class Map(Summary):
     def __init__(self, size: int) -> None:
         super().__init__(map=size)
 
-    @_method
+    @native_method
     def put(self, key: int | str, value: float) -> bool:
         """Sets the value of a key.
 
@@ -507,7 +520,7 @@ class Map(Summary):
             False if the key is new and the map is full. Nothing has changed then.
         """
 
-    @_method
+    @native_method
     def add(self, key: int | str, amount: float = 1.0) -> bool:
         """Adds to the value of a key, which starts at 0.
 
@@ -519,7 +532,7 @@ class Map(Summary):
             False if the key is new and the map is full.
         """
 
-    @_method
+    @native_method
     def lookup(self, key: int | str, absent: float = 0.0) -> float:
         """Returns the value of a key.
 
@@ -528,7 +541,7 @@ class Map(Summary):
             absent: The result if the map lacks the key.
         """
 
-    @_method
+    @native_method
     def has(self, key: int | str) -> bool:
         """Returns whether the map has a key.
 
@@ -536,7 +549,7 @@ class Map(Summary):
             key: An `rf.u64` or a text.
         """
 
-    @_method
+    @native_method
     def discard(self, key: int | str) -> bool:
         """Removes a key.
 
@@ -547,11 +560,11 @@ class Map(Summary):
             Whether it was there.
         """
 
-    @_method
+    @native_method
     def count(self) -> int:
         """Returns the number of keys in the map."""
 
-    @_method
+    @native_method
     def key(self, at: int) -> int:
         """Returns a key, a text's hash, or 0 if there is none.
 
@@ -559,7 +572,7 @@ class Map(Summary):
             at: Its index, in ascending order.
         """
 
-    @_method
+    @native_method
     def value(self, at: int) -> float:
         """Returns the value of a key, or NaN if there is none.
 
@@ -597,7 +610,7 @@ class Alarm(Summary):
     def __init__(self) -> None:
         super().__init__(alarm="")
 
-    @_method
+    @native_method
     def set(self, at_ms: int) -> None:
         """Sets the alarm, and replaces any time that was set.
 
@@ -605,7 +618,7 @@ class Alarm(Summary):
             at_ms: When it is to fire.
         """
 
-    @_method
+    @native_method
     def set_earliest(self, at_ms: int) -> None:
         """Sets the alarm, unless it is already set to an earlier time.
 
@@ -613,7 +626,7 @@ class Alarm(Summary):
             at_ms: When it is to fire.
         """
 
-    @_method
+    @native_method
     def set_latest(self, at_ms: int) -> None:
         """Sets the alarm, unless it is already set to a later time.
 
@@ -621,15 +634,15 @@ class Alarm(Summary):
             at_ms: When it is to fire.
         """
 
-    @_method
+    @native_method
     def is_set(self) -> bool:
         """Returns whether the alarm is set."""
 
-    @_method
+    @native_method
     def time_ms(self) -> int:
         """Returns the time to which the alarm is set, or 0."""
 
-    @_method
+    @native_method
     def fires(self, watermark_ms: int) -> bool:
         """Returns whether a watermark has reached the alarm's time. If so, the alarm is cleared.
 

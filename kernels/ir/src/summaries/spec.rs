@@ -13,7 +13,8 @@ const MANTISSA_BITS: u64 = 52;
 const FOLDED_WORDS: u64 = 9;
 const ROLLING_WORDS_MAX: u64 = STATE_BYTES_MAX as u64 / 8 - 4;
 /// The statistics of [`Kind::Buckets`], each with the bits of the columns that it needs.
-const COLUMNS: [(&str, u64); 6] = [("count", 0), ("sum", 1), ("mean", 1), ("variance", 3), ("minimum", 4), ("maximum", 8)];
+const COLUMNS: [(&str, u64); 6] =
+    [("count", 0), ("sum", 1), ("mean", 1), ("variance", 3), ("minimum", 4), ("maximum", 8)];
 /// Beyond its length, a ring of [`Kind::Buckets`] has the bucket that a window's start cuts, and one for late events.
 const SPARE_SLOTS: u64 = 2;
 
@@ -106,7 +107,8 @@ fn lean(length: &str, options: &mut Options<'_>) -> Result<(u64, [u64; 2]), Stri
     let mut shape = slots << 4;
     for name in options.take("keep").unwrap_or("sum").split(',').map(str::trim) {
         let known = COLUMNS.iter().find(|(known, _)| *known == name);
-        shape |= known.ok_or_else(|| format!("`keep` lists any of {}, not `{name}`", COLUMNS.map(|it| it.0).join(", ")))?.1;
+        shape |=
+            known.ok_or_else(|| format!("`keep` lists any of {}, not `{name}`", COLUMNS.map(|it| it.0).join(", ")))?.1;
     }
     let bytes = 8 * (1 + lean_words(shape));
     if bytes > STATE_BYTES_MAX as u64 {

@@ -114,7 +114,8 @@ fn a_rolling_window_is_exact_wherever_it_has_all_events_and_says_where_that_is()
             let within = events.iter().filter(|it| it.0 + 40 > events[0].0).count();
             assert_eq!(rolling.call("add", &[at, value.to_bits()]), u64::from(within <= capacity));
 
-            let window @ [read, span, lag] = [(now + 5).saturating_sub(rng.below(10)), rng.below(30), rng.below(2) * rng.below(10)];
+            let window @ [read, span, lag] =
+                [(now + 5).saturating_sub(rng.below(10)), rng.below(30), rng.below(2) * rng.below(10)];
             let is_empty = span == 0 || lag > read;
             let is_covered = is_empty || events.get(capacity).is_none_or(|it| it.0 + lag + span <= read);
             assert_eq!(rolling.call("covers", &window), u64::from(is_covered));
@@ -183,7 +184,8 @@ fn lean_buckets_match_an_exact_computation_for_every_choice_of_statistics() {
     let mut rng = Rng::seeded();
     for choice in 0..16 {
         let chosen = ["sum", "variance", "minimum", "maximum"].into_iter().enumerate();
-        let keep = chosen.filter(|(bit, _)| (choice >> bit) & 1 == 1).fold("count".to_owned(), |all, it| all + "," + it.1);
+        let keep =
+            chosen.filter(|(bit, _)| (choice >> bit) & 1 == 1).fold("count".to_owned(), |all, it| all + "," + it.1);
         let mut buckets = Summary::new(&[("buckets", "50ms"), ("step", "10ms"), ("keep", &keep)]);
         let (mut kept, mut now, mut newest) = (Vec::new(), 0, 0);
         for _ in 0..400 {
@@ -194,7 +196,8 @@ fn lean_buckets_match_an_exact_computation_for_every_choice_of_statistics() {
             assert_eq!(buckets.call("add", &[at, value.to_bits()]), u64::from(at / 10 + 7 > newest));
             kept.retain(|(bucket, _)| bucket + 7 > newest);
 
-            let window @ [read, span, lag] = [(now + 20).saturating_sub(rng.below(40)), 1 + rng.below(60), rng.below(2) * rng.below(30)];
+            let window @ [read, span, lag] =
+                [(now + 20).saturating_sub(rng.below(40)), 1 + rng.below(60), rng.below(2) * rng.below(30)];
             let end = if lag == 0 { read / 10 + 1 } else { (read + 1).saturating_sub(lag) / 10 };
             let range = (read + 1).saturating_sub(lag + span) / 10..end;
             let values = Vec::from_iter(kept.iter().filter(|it| range.contains(&it.0)).map(|it| it.1));
@@ -305,7 +308,9 @@ fn no_state_and_no_argument_makes_a_method_panic() {
     for kind in Kind::ALL {
         let spec = match kind {
             Kind::Rolling => Summary::new(&[("rolling", "2ms"), ("capacity", "3"), ("buckets", "2")]).0,
-            Kind::Buckets => Summary::new(&[("buckets", "3ms"), ("step", "1ms"), ("keep", "variance, minimum, maximum")]).0,
+            Kind::Buckets => {
+                Summary::new(&[("buckets", "3ms"), ("step", "1ms"), ("keep", "variance, minimum, maximum")]).0
+            }
             _ => Spec { kind, size: 16, settings: [if kind == Kind::Quantiles { 50 } else { 1 }, 3] },
         };
         let public = kind.definition().text.split("pub fn ").skip(1);
@@ -330,7 +335,9 @@ fn stored_names_keep_their_meaning_and_bad_options_say_why() {
     assert_eq!(name(&[("rolling", "1s"), ("capacity", "245"), ("buckets", "1")]).unwrap(), "rolling_508_1000_245 4096");
     assert_eq!(name(&[("buckets", "30d"), ("step", "1d")]).unwrap(), "buckets_48_86400000_513 392");
     assert_eq!(name(&[("buckets", "61m"), ("step", "1h"), ("keep", "count")]).unwrap(), "buckets_2_3600000_64 24");
-    for damaged in ["rolling_20_5_2", "rolling_20_0_1", "rolling_20_5_18446744073709551615", "buckets_2_5_65", "buckets_1_5_32"] {
+    for damaged in
+        ["rolling_20_5_2", "rolling_20_0_1", "rolling_20_5_18446744073709551615", "buckets_2_5_65", "buckets_1_5_32"]
+    {
         assert_eq!(Spec::of_name(damaged), None);
     }
     for (options, cause) in [

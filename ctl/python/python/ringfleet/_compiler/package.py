@@ -342,7 +342,8 @@ def _check_class(cls: type, facts: ClassFacts) -> None:
         for it in dataclasses.fields(ty.cls) if isinstance(ty, RecordType) else ():
             if repeats_a_record(default_of(it), default_of(it)):
                 raise FieldError("its default has one record in two places; make a new one for each", ty.cls, it.name)
-        if isinstance(ty, RecordType) and (found := _class_node(ty.cls)) and ty.cls.__module__ != "ringfleet._actors":
+        is_ours = ty.cls.__module__ in ("ringfleet._actors", "ringfleet._rolling")
+        if isinstance(ty, RecordType) and (found := _class_node(ty.cls)) and not is_ours:
             facts.lines.setdefault(found[0], set()).add((_sources.first_line(found[1]), found[1].end_lineno or 0))
 
 
