@@ -217,9 +217,12 @@ template <class A, u32 MAX, u32 SLOTS, bool IS_LARGE> struct Held<A, WideCtx<MAX
 };
 #endif
 
+// Handlers reach the same bytes by other types, so the compiler must move no access across the copy.
 template <u32 WORDS> RF_FN void copy_words(uint4 *to, const uint4 *from) {
+    asm volatile("" ::: "memory");
 #pragma unroll 4
     for (u32 w = 0; w < WORDS; w++) to[w] = from[w];
+    asm volatile("" ::: "memory");
 }
 
 // Handles message `j`, and with `chain` also those behind it in its bucket, as long as they are for the same set. What is held of the record
