@@ -364,6 +364,26 @@ impl Connection {
         }))
     }
 
+    fn checkpoint(&self, set: String) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move { crate::upkeep::checkpoint(&cluster, &set).await.map(|()| Output::none()) })
+    }
+
+    fn keep_topics(&self, set: String, names: Vec<String>) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move { crate::upkeep::keep_topics(&cluster, &set, names).await.map(|()| Output::none()) })
+    }
+
+    fn delete_topics(&self, names: Vec<String>) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move { crate::upkeep::delete_topics(&cluster, &names).await.map(|()| Output::none()) })
+    }
+
+    fn undeploy(&self, name: String) -> Pending {
+        let cluster = self.0.clone();
+        Pending::new(async move { crate::upkeep::undeploy(&cluster, &name).await.map(|()| Output::none()) })
+    }
+
     fn close(&self, flush: bool) -> Pending {
         let cluster = self.0.clone();
         Pending::new(async move {

@@ -16,13 +16,13 @@ const POLL: Duration = Duration::from_millis(5);
 /// A GPU compiles for much longer than a request takes.
 const SWITCH_TIMEOUT_MIN: Duration = Duration::from_secs(600);
 /// So does a checkpoint of a large set. A deployment that waits longer for one is cancelled.
-const CHECKPOINT_TIMEOUT_MIN: Duration = Duration::from_secs(60);
+pub const CHECKPOINT_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
-fn failed(error: CallError) -> Error {
+pub fn failed(error: CallError) -> Error {
     if matches!(error, CallError::Unknown { .. }) { Kind::UnknownOutcome } else { Kind::Refused }.because(chain(&error))
 }
 
-fn type_failed(error: TypeError) -> Error {
+pub fn type_failed(error: TypeError) -> Error {
     match error {
         TypeError::Call(error) => failed(error),
         TypeError::Refused(_) => Kind::Refused.because(format!("{error}; nothing has changed")),
@@ -30,7 +30,7 @@ fn type_failed(error: TypeError) -> Error {
     }
 }
 
-async fn all_sets(cluster: &Cluster) -> Result<Vec<SetInfo>> {
+pub async fn all_sets(cluster: &Cluster) -> Result<Vec<SetInfo>> {
     match cluster.client()?.call(AdminVerb::Sets, cluster.timeout).await.map_err(failed)? {
         AdminAnswer::Sets(sets) => Ok(sets),
         _ => Err(Kind::Refused.because("the coordinator has given an unexpected answer")),

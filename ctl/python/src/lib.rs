@@ -25,6 +25,7 @@ mod summaries;
 mod tables;
 mod topic_batches;
 mod topic_reader;
+mod upkeep;
 mod values;
 
 use pyo3::prelude::*;
@@ -43,6 +44,8 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(summaries::duration_ms, module)?)?;
     module.add_function(wrap_pyfunction!(history::backfill::backfill, module)?)?;
     module.add_function(wrap_pyfunction!(history::backfill::package_columns, module)?)?;
+    module.add_function(wrap_pyfunction!(history::backfill::answer_events, module)?)?;
+    module.add_class::<history::replies::Answers>()?;
     module.add_class::<history::Meter>()?;
     module.add_class::<packages::Interpreter>()?;
     module.add_class::<arrow::Batches>()?;

@@ -9,7 +9,6 @@ import re
 import sys
 import time
 import typing
-from collections import Counter
 from collections.abc import Iterator
 from functools import cached_property
 from types import CodeType
@@ -45,18 +44,28 @@ class Source:
     @cached_property
     def _functions(self) -> dict[tuple[str, int], ast.FunctionDef]:
         nodes = (node for node in ast.walk(self.tree) if isinstance(node, ast.FunctionDef))
-        found = {(node.name, first_line(node)): node for node in nodes}
-        # Only its line tells which lambda a function is.
-        lambdas = [node for node in ast.walk(self.tree) if isinstance(node, ast.Lambda)]
-        lines = Counter(node.lineno for node in lambdas)
-        return found | {("<lambda>", node.lineno): _as_function(node) for node in lambdas if lines[node.lineno] == 1}
+        return {(node.name, first_line(node)): node for node in nodes}
+
+    @cached_property
+    def _lambdas(self) -> dict[int, list[ast.FunctionDef]]:
+        """By line, with those that are inside others last."""
+        found: dict[int, list[ast.FunctionDef]] = {}
+        for node in ast.walk(self.tree):
+            if isinstance(node, ast.Lambda):
+                found.setdefault(node.lineno, []).append(_as_function(node))
+        return found
 
     @cached_property
     def _codes(self) -> list[CodeType]:
         return list(_all_codes(compile("".join(self.lines), self.file, "exec", dont_inherit=True)))
 
     def function(self, code: CodeType) -> ast.FunctionDef | None:
-        return self._functions.get((code.co_name, code.co_firstlineno))
+        if code.co_name != "<lambda>":
+            return self._functions.get((code.co_name, code.co_firstlineno))
+        found = self._lambdas.get(code.co_firstlineno, [])
+        if len(found) > 1:
+            found = [node for node in found if _encloses(node.body[0], code)][-1:]
+        return found[0] if found else None
 
     def has_made(self, code: CodeType) -> bool:
         # pytest rewrites assertions.
@@ -65,6 +74,13 @@ class Source:
     def class_at(self, name: str, line: int) -> ast.ClassDef | None:
         nodes = (node for node in ast.walk(self.tree) if isinstance(node, ast.ClassDef) and node.name == name)
         return next((node for node in nodes if first_line(node) <= line <= node.lineno), None)
+
+
+def _encloses(node: ast.stmt, code: CodeType) -> bool:
+    """Whether the instructions lie within a statement. They have columns from Python 3.11 on."""
+    places = [it for it in getattr(code, "co_positions", list)() if None not in it and it[2:] != (0, 0)]
+    start, end = (node.lineno, node.col_offset), (node.end_lineno, node.end_col_offset)
+    return bool(places) and all(start <= (it[0], it[2]) and (it[1], it[3]) <= end for it in places)
 
 
 def _as_function(node: ast.Lambda) -> ast.FunctionDef:

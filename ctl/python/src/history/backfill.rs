@@ -8,10 +8,10 @@ use ringfleet_client::event_time::{Rule, watermark_kind};
 use ringfleet_records::KeyForm;
 
 use super::replay::{self, Replay};
+use super::replies::Answers;
 use super::sorted::Order;
-use super::workers::{Job, SkippedRow};
+use super::workers::{Asking, Job, SkippedRow};
 use super::{Counts, History, Meter, Options, handled, invalid, prepare, times};
-use crate::arrow::Batches;
 use crate::connection::key_form;
 use crate::error::Result;
 use crate::keys::DeclaredKeys;
@@ -57,7 +57,32 @@ pub fn backfill(
         Ok((name, given.map(content).transpose()?))
     };
     let (tables, counts) = (tables.into_iter().map(table).collect::<PyResult<_>>()?, meter.0.clone());
-    let work = move || run((&actor.0, &actor.1), (history, labels), tables, &options, &counts, listed);
+    let asking = Asking { sees_ties: false, is_event: false, memory_bytes: usize::MAX };
+    let work = move || {
+        let (answers, warnings, skipped, first) =
+            run((&actor.0, &actor.1), (history, labels), tables, &options, &counts, (asking, listed))?;
+        Result::Ok((answers.take(usize::MAX)?, warnings, skipped, first))
+    };
+    Ok(Pending::new(async move { env().run_blocking(work).await.map(Output::of) }))
+}
+
+/// A backfill whose labels are events too, so each changes its actor. The replies need not fit in memory.
+#[pyfunction]
+pub fn answer_events(
+    actor: (Vec<u8>, DeclaredKeys),
+    history: Vec<(Reading, Bound<'_, PyAny>)>,
+    events: (Reading, Bound<'_, PyAny>),
+    options: Options,
+    meter: &Meter,
+    sees_ties: bool,
+) -> PyResult<Pending> {
+    let (history, events) = (history.into_iter().map(Input::new).collect::<PyResult<_>>()?, Input::new(events)?);
+    let (asking, counts) = (Asking { sees_ties, is_event: true, memory_bytes: options.memory_bytes }, meter.0.clone());
+    let work = move || {
+        let (answers, warnings, ..) =
+            run((&actor.0, &actor.1), (history, events), Vec::new(), &options, &counts, (asking, None))?;
+        Result::Ok((answers, warnings))
+    };
     Ok(Pending::new(async move { env().run_blocking(work).await.map(Output::of) }))
 }
 
@@ -88,8 +113,8 @@ fn run(
     tables: Vec<Table>,
     options: &Options,
     counts: &Counts,
-    listed: Option<usize>,
-) -> Result<(Batches, Vec<String>, u64, Vec<SkippedRow>)> {
+    (asking, listed): (Asking, Option<usize>),
+) -> Result<(Answers, Vec<String>, u64, Vec<SkippedRow>)> {
     let loaded = Loaded::new(package, ringfleet_jit::compile).map_err(invalid)?;
     let whole = ActorType::Loaded(loaded.clone());
     let ty = ringfleet_describe::report_of(&whole);
@@ -113,7 +138,7 @@ fn run(
     warnings.extend(events.warnings.iter().chain(&labels.warnings).cloned());
     warnings.extend(times::on_edges(&ty, &labels.sorted)?);
     let watermarks = watermark.map(|kind| (kind, Rule::new(options.lateness_ms, options.every_ms)));
-    let job = Job { ty: &ty, keys: &keys, events: &events, labels: &labels, watermarks, counts, listed };
+    let job = Job { ty: &ty, keys: &keys, events: &events, labels: &labels, watermarks, counts, asking, listed };
     let reply = replay::first_reply(&loaded.package().program, asked);
     let (features, skipped, first) =
         job.answer(|| Replay::new(loaded.clone(), data.clone(), listed.is_some()), reply)?;

@@ -4,6 +4,7 @@ pub mod backfill;
 mod ends;
 mod identity;
 mod replay;
+pub mod replies;
 mod sorted;
 mod times;
 pub mod warm;

@@ -124,24 +124,31 @@ impl Replay {
         }
     }
 
+    /// The place of an actor. A new one is not active yet.
     #[inline]
-    pub fn tell(&mut self, key: u64, kind: u16, payload: &[u8]) -> Result<(), Failure> {
+    fn place(&mut self, key: u64) -> usize {
         let at = *self.places.entry(key).or_insert(self.actors.len());
         if at == self.actors.len() {
             self.actors.push(Actor { key, draws: Draws::new(0), is_active: false });
             self.states.resize(self.states.len() + self.stride, 0);
         }
-        self.tell_at(at, kind, payload)
+        at
     }
 
     #[inline]
-    fn tell_at(&mut self, at: usize, kind: u16, payload: &[u8]) -> Result<(), Failure> {
+    pub fn tell(&mut self, key: u64, kind: u16, payload: &[u8]) -> Result<(), Failure> {
+        let at = self.place(key);
+        self.handle(at, (kind, Flags::NONE), payload)
+    }
+
+    #[inline]
+    fn handle(&mut self, at: usize, head: (u16, Flags), payload: &[u8]) -> Result<(), Failure> {
         let (actor, state) = (&mut self.actors[at], &mut self.states[at * self.stride..][..self.stride]);
         let draws = actor.draws;
         if self.skips {
             self.copy.copy_from_slice(state);
         }
-        let outcome = self.machine.run(actor, state, (kind, Flags::NONE), payload);
+        let outcome = self.machine.run(actor, state, head, payload);
         match outcome {
             Ok(stays) => actor.is_active = stays,
             Err(_) if self.skips => {
@@ -174,19 +181,30 @@ impl Replay {
     ) -> Result<(), E> {
         (0..self.actors.len()).rev().try_for_each(|at| {
             let key = self.actors[at].key;
-            self.tell_at(at, kind, payload).or_else(|failure| failed(key, failure))
+            self.handle(at, (kind, Flags::NONE), payload).or_else(|failure| failed(key, failure))
         })
     }
 
-    /// Asks a copy of the actor, so that the question changes nothing. Returns the slots of what it replies.
+    /// Returns the slots of what the actor replies. Unless the question `is_event`, a copy answers, so that it changes nothing.
     #[inline]
-    pub fn ask(&mut self, key: u64, kind: u16, payload: &[u8]) -> Result<impl Iterator<Item = &Envelope>, Failure> {
-        let mut actor = Actor { key, draws: Draws::new(0), is_active: false };
-        if let Some(&at) = self.places.get(&key) {
-            (actor.draws, actor.is_active) = (self.actors[at].draws, true);
-            self.copy.copy_from_slice(&self.states[at * self.stride..][..self.stride]);
+    pub fn ask(
+        &mut self,
+        key: u64,
+        kind: u16,
+        payload: &[u8],
+        is_event: bool,
+    ) -> Result<impl Iterator<Item = &Envelope>, Failure> {
+        if is_event {
+            let at = self.place(key);
+            self.handle(at, (kind, Flags::ASK), payload)?;
+        } else {
+            let mut actor = Actor { key, draws: Draws::new(0), is_active: false };
+            if let Some(&at) = self.places.get(&key) {
+                (actor.draws, actor.is_active) = (self.actors[at].draws, true);
+                self.copy.copy_from_slice(&self.states[at * self.stride..][..self.stride]);
+            }
+            self.machine.run(&mut actor, &mut self.copy, (kind, Flags::ASK), payload)?;
         }
-        self.machine.run(&mut actor, &mut self.copy, (kind, Flags::ASK), payload)?;
         let is_reply =
             |(target, slot): &(Target, &Envelope)| *target == Target::Set(SetId::CLIENT) && slot.as_publish().is_none();
         let mut slots = self.machine.sends.iter().skip_while(move |it| !is_reply(it)).map(|(_, slot)| slot).peekable();

@@ -16,7 +16,7 @@ const NANOS_BITS: u32 = 20;
 /// What is read of a run at a time.
 const CHUNK_WORDS: usize = 16 << 10;
 
-fn unstorable(error: io::Error) -> Error {
+pub fn unstorable(error: io::Error) -> Error {
     Kind::Refused
         .because(format!("sorting in {}: {error} (TMPDIR names another folder)", std::env::temp_dir().display()))
 }

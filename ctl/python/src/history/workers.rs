@@ -6,37 +6,38 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use ringfleet_abi::limits::MESSAGE_BYTES_MAX;
 use ringfleet_client::event_time::Rule;
 use ringfleet_proto::control::{KeyType, TypeReport};
-use ringfleet_records::arrow::BatchBuilder;
-use ringfleet_records::{Key, Keys, Layout, shown_time};
+use ringfleet_records::{Key, Keys, shown_time};
 
 use super::replay::{Failure, Replay};
+use super::replies::{Answers, Replies, unanswered};
 use super::sorted::Entry;
-use super::{Counts, History, invalid};
-use crate::arrow::Batches;
+use super::{Counts, History};
 use crate::error::{Error, Kind, Result};
 use crate::keys::ShownKey;
 
-/// The rows between two updates of the progress meter, and in one batch of the result.
-const BATCH_ROWS: usize = 1 << 16;
+/// The rows between two updates of the progress meter.
+const METER_ROWS: usize = 1 << 16;
 /// Every worker reads all rows, so more workers gain little.
 const WORKERS_MAX: usize = 8;
 /// Replies that a worker collects before it takes the lock.
 const PENDING_REPLIES_MAX: usize = 256;
-
-/// The reply to each label, in the order of their rows.
-#[derive(Default)]
-struct Replies {
-    kind: Option<u16>,
-    bytes: usize,
-    all: Vec<u8>,
-    rows: usize,
-}
 
 /// Replies of one worker that are not in `Replies` yet: the row, kind and size of each, and their bytes.
 #[derive(Default)]
 struct PendingReplies {
     heads: Vec<(usize, u16, usize)>,
     bytes: Vec<u8>,
+}
+
+/// How the labels of a job relate to its events.
+#[derive(Clone, Copy)]
+pub struct Asking {
+    /// Whether a label sees the events of its own time.
+    pub sees_ties: bool,
+    /// Whether a label changes its actor.
+    pub is_event: bool,
+    /// The memory for the replies.
+    pub memory_bytes: usize,
 }
 
 pub struct Job<'a> {
@@ -47,6 +48,7 @@ pub struct Job<'a> {
     /// The kind of the watermark message and the watermark strategy, if the type handles watermarks.
     pub watermarks: Option<(u16, Rule)>,
     pub counts: &'a Counts,
+    pub asking: Asking,
     /// If events and watermarks that fault are skipped: how many of them are listed.
     pub listed: Option<usize>,
 }
@@ -78,22 +80,12 @@ impl Shared {
     fn store(&self, pending: &mut PendingReplies) -> Result<()> {
         let (mut replies, mut from) = (self.replies.lock().expect("no worker panics with the lock"), 0);
         for (row, kind, bytes) in pending.heads.drain(..) {
-            if replies.kind.is_none() {
-                (replies.kind, replies.bytes, replies.all) = (Some(kind), bytes, vec![0; bytes * replies.rows]);
-            }
-            if (replies.kind, replies.bytes) != (Some(kind), bytes) {
-                return Err(unanswered(row));
-            }
-            replies.all[row * bytes..][..bytes].copy_from_slice(&pending.bytes[from..][..bytes]);
+            replies.push(row, kind, &pending.bytes[from..][..bytes])?;
             from += bytes;
         }
         pending.bytes.clear();
         Ok(())
     }
-}
-
-fn unanswered(row: usize) -> Error {
-    Kind::Actor.because(format!("label {} got no reply, or another message than other labels", row + 1))
 }
 
 fn place_of(history: &History, entry: Entry<'_>) -> String {
@@ -106,10 +98,10 @@ impl Job<'_> {
         &self,
         replay: impl Fn() -> Replay + Sync,
         likely: Option<u16>,
-    ) -> Result<(Batches, u64, Vec<SkippedRow>)> {
+    ) -> Result<(Answers, u64, Vec<SkippedRow>)> {
         let shared = Shared {
             workers: std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX),
-            replies: Mutex::new(Replies { rows: self.labels.sorted.rows as usize, ..Replies::default() }),
+            replies: Mutex::new(Replies::new(self.labels.sorted.rows as usize, self.asking.memory_bytes)),
             skipped: Mutex::default(),
             failed_at: AtomicUsize::new(usize::MAX),
         };
@@ -133,8 +125,8 @@ impl Job<'_> {
         let first = first.into_iter().take(self.listed.unwrap_or(0)).map(|(_, key, cause, (fault, site))| {
             (self.shown(key).into(), cause, fault.to_string(), self.ty.fault_location(site))
         });
-        let batches = shared.replies.into_inner().expect("no worker has panicked").into_batches(self.ty, likely)?;
-        Ok((batches, count, first.collect()))
+        let answers = shared.replies.into_inner().expect("no worker has panicked").finish(self.ty, likely)?;
+        Ok((answers, count, first.collect()))
     }
 
     /// The key of an event. Text that stands for its hash is shown too.
@@ -170,13 +162,13 @@ impl Job<'_> {
 
     /// `step` counts the rows of all workers, in the order of their times.
     fn run_worker(&self, worker: usize, mut replay: Replay, shared: &Shared, step: &mut usize) -> Result<()> {
-        let Self { events, labels, watermarks, counts, .. } = *self;
+        let Self { events, labels, watermarks, counts, asking, .. } = *self;
         let (mut next_event, mut next_label) = (events.sorted.cursor()?, labels.sorted.cursor()?);
         let mut horizon = watermarks.map_or(u64::MAX, |(_, rule)| rule.horizon(0));
         let (mut pending, mut buffer) = (PendingReplies::default(), [0; MESSAGE_BYTES_MAX]);
         let mut skipped = Skipped::default();
         while let Some(label) = next_label.peek() {
-            if step.is_multiple_of(BATCH_ROWS) {
+            if step.is_multiple_of(METER_ROWS) {
                 counts.handled.fetch_max(*step as u64, Ordering::Relaxed);
                 counts.check()?;
                 if *step > shared.failed_at.load(Ordering::Relaxed) {
@@ -184,8 +176,8 @@ impl Job<'_> {
                 }
             }
             *step += 1;
-            // A label does not see the events of its own time.
-            if let Some(event) = next_event.peek().filter(|event| event.time() < label.time()) {
+            let is_seen = |time: (u64, u32)| time < label.time() || (asking.sees_ties && time == label.time());
+            if let Some(event) = next_event.peek().filter(|event| is_seen(event.time())) {
                 let ((kind, bytes), key, time_ms) = (events.messages[event.input()], event.key(), event.time_ms());
                 if let Some((kind, rule)) = watermarks.filter(|_| time_ms >= horizon) {
                     let watermark_ms = rule.watermark_of(time_ms);
@@ -204,7 +196,7 @@ impl Job<'_> {
             }
             if shared.worker_of(label.key()) == worker {
                 let ((kind, bytes), row) = (labels.messages[0], label.row() as usize);
-                let asked = replay.ask(label.key(), kind, label.payload(bytes));
+                let asked = replay.ask(label.key(), kind, label.payload(bytes), asking.is_event);
                 let mut slots = asked.map_err(|it| self.failed(label.key(), &place_of(labels, label), it))?.peekable();
                 let kind = slots.peek().map(|first| first.kind);
                 let (kind, reply) =
@@ -222,25 +214,5 @@ impl Job<'_> {
         all.first.append(&mut skipped.first);
         drop(all);
         shared.store(&mut pending)
-    }
-}
-
-impl Replies {
-    fn into_batches(mut self, ty: &TypeReport, likely: Option<u16>) -> Result<Batches> {
-        let message = ty.replies.iter().chain(&ty.handles).find(|message| Some(message.kind) == self.kind.or(likely));
-        let layout = Layout::of_message(ty, message.ok_or_else(|| invalid("the handler of the labels never replies"))?);
-        let (mut builder, mut batches) = (BatchBuilder::new(&layout, false), Vec::new());
-        let without_key = Vec::from_iter(1..builder.schema().fields().len());
-        // From the end, so that the replies are freed as the batches are built.
-        for first in (0..self.rows.max(1)).step_by(BATCH_ROWS).rev() {
-            for row in first..self.rows.min(first + BATCH_ROWS) {
-                builder.push(0, None, &self.all[row * self.bytes..][..self.bytes]).map_err(invalid)?;
-            }
-            batches.push(builder.finish().project(&without_key).map_err(invalid)?);
-            self.all.truncate(first * self.bytes);
-            self.all.shrink_to_fit();
-        }
-        batches.reverse();
-        Ok(Batches { schema: batches[0].schema(), batches })
     }
 }

@@ -1,0 +1,88 @@
+//! What a deployment of features needs of a cluster besides its types: durable topics, checkpoints and deletions.
+
+use std::time::Duration;
+
+use ringfleet_client::topics::{TopicError, TopicSpec};
+use ringfleet_proto::control::durability::GroupInfo;
+use ringfleet_proto::control::{AdminAnswer, AdminVerb};
+
+use crate::connection::Cluster;
+use crate::deploy::{CHECKPOINT_TIMEOUT_MIN, all_sets, failed, type_failed};
+use crate::error::{Kind, Result};
+use crate::pending::env;
+
+const POLL: Duration = Duration::from_millis(20);
+
+async fn group_of(cluster: &Cluster, set: &str) -> Result<GroupInfo> {
+    let group = match cluster.client()?.call(AdminVerb::Groups, cluster.timeout).await.map_err(failed)? {
+        AdminAnswer::Groups(groups) => groups.into_iter().find(|group| group.sets.iter().any(|it| it == set)),
+        _ => None,
+    };
+    group.ok_or_else(|| Kind::Refused.because(format!("there is no durable set `{set}`")))
+}
+
+/// Returns once a checkpoint of the set's group has committed that began after the call.
+pub async fn checkpoint(cluster: &Cluster, set: &str) -> Result<()> {
+    let verb = AdminVerb::Checkpoint { group: group_of(cluster, set).await?.name };
+    let AdminAnswer::Requested { index } = cluster.client()?.call(verb, cluster.timeout).await.map_err(failed)? else {
+        return Err(Kind::Refused.because("the coordinator has given an unexpected answer"));
+    };
+    let deadline = env().now() + cluster.timeout.max(CHECKPOINT_TIMEOUT_MIN);
+    while !group_of(cluster, set).await?.checkpoints.iter().any(|done| done.checkpoint.id >= index) {
+        if env().now() >= deadline {
+            return Err(Kind::UnknownOutcome.because(format!("the checkpoint of `{set}` has not ended in time")));
+        }
+        env().sleep(POLL).await;
+    }
+    Ok(())
+}
+
+/// Makes topics durable in the group of a set. Those that are keep their retention.
+pub async fn keep_topics(cluster: &Cluster, set: &str, names: Vec<String>) -> Result<()> {
+    let (client, group, mut is_in_effect) = (cluster.client()?, group_of(cluster, set).await?.name, true);
+    for name in names {
+        let known = client.topic(&name, cluster.timeout).await;
+        if matches!(known, Err(TopicError::Unknown { .. })) {
+            let mut spec = TopicSpec::new(name);
+            spec.group.clone_from(&group);
+            client.declare_topic(spec, cluster.timeout).await?;
+            is_in_effect = false;
+        } else {
+            is_in_effect &= known?.in_effect;
+        }
+    }
+    if is_in_effect { Ok(()) } else { checkpoint(cluster, set).await }
+}
+
+pub async fn delete_topics(cluster: &Cluster, names: &[String]) -> Result<()> {
+    let client = cluster.client()?;
+    let known = client.topics(cluster.timeout).await?;
+    for topic in known.iter().filter(|it| names.contains(&it.spec.name)) {
+        client.delete_topic(&topic.spec.name, cluster.timeout).await?;
+    }
+    Ok(())
+}
+
+async fn has_set(cluster: &Cluster, name: &str) -> Result<bool> {
+    Ok(all_sets(cluster).await?.iter().any(|it| it.document.metadata.name == name))
+}
+
+/// Deletes the set of this name and then the uploaded type, as far as they exist.
+pub async fn undeploy(cluster: &Cluster, name: &str) -> Result<()> {
+    let client = cluster.client()?;
+    if has_set(cluster, name).await? {
+        client.call(AdminVerb::Delete { set: name.to_owned() }, cluster.timeout).await.map_err(failed)?;
+    }
+    let deadline = env().now() + cluster.timeout.max(CHECKPOINT_TIMEOUT_MIN);
+    while has_set(cluster, name).await? {
+        if env().now() >= deadline {
+            return Err(Kind::UnknownOutcome.because(format!("set `{name}` is still being deleted")));
+        }
+        env().sleep(POLL).await;
+    }
+    let types = client.uploaded_types(cluster.timeout).await.map_err(type_failed)?;
+    if types.iter().any(|it| it.name == name) {
+        client.delete_type(name, cluster.timeout).await.map_err(type_failed)?;
+    }
+    Ok(())
+}
