@@ -41,6 +41,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(packages::library, module)?)?;
     module.add_function(wrap_pyfunction!(summaries::summary_name, module)?)?;
     module.add_function(wrap_pyfunction!(summaries::summary_call, module)?)?;
+    module.add_function(wrap_pyfunction!(summaries::summary_reach_ms, module)?)?;
     module.add_function(wrap_pyfunction!(summaries::duration_ms, module)?)?;
     module.add_function(wrap_pyfunction!(history::backfill::backfill, module)?)?;
     module.add_function(wrap_pyfunction!(history::backfill::package_columns, module)?)?;
