@@ -293,11 +293,11 @@ impl Shared {
         let asks = &asks[index..asks.len().min(index + PART_MAX)];
         let (mut set, mut route) = (asks[0].set, state.route(asks[0].set)?);
         check(&asks[0], route)?;
-        let room = self.window.saturating_sub(state.slots()).min(asks.len() as u64) as usize;
+        let room = self.room(&state, &asks[0], asks.len());
         let len = if room < route.sorted_min() { 0 } else { alike(&asks[..room], route) };
         if len >= route.sorted_min() {
             let part = state.open_part(batch, index, len);
-            state.counters.sent += len as u64;
+            state.count_alike(&asks[0], len);
             drop(state);
             self.queue_tells(&asks[..len], route, Some(part));
             return Ok(len);

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use ringfleet_abi::limits::{BULK_BYTES_MAX, PAYLOAD_BYTES_MAX};
+use ringfleet_abi::limits::{BULK_BYTES_MAX, MESSAGE_BYTES_MAX};
+use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{ActorId, ActorKey, Envelope, Flags, KeySpace, SetId};
 use ringfleet_actor::{Accepts, AnyMessage};
 use ringfleet_runs::{Bundle, Rows, Sharding};
@@ -104,7 +105,7 @@ impl SetRoute {
 /// How many of the first messages can be sorted together: they are valid, and alike in set, kind and length.
 pub(crate) fn alike(tells: &[Tell<'_>], route: SetRoute) -> usize {
     let shape = |tell: &Tell<'_>| (tell.set, tell.kind, tell.payload.len());
-    let Some(first) = tells.first().filter(|first| first.payload.len() <= PAYLOAD_BYTES_MAX) else { return 0 };
+    let Some(first) = tells.first().filter(|first| first.payload.len() <= MESSAGE_BYTES_MAX) else { return 0 };
     tells.iter().take(SORTED_MAX).take_while(|tell| shape(tell) == shape(first) && route.has(tell.key)).count()
 }
 
@@ -112,20 +113,22 @@ impl Shared {
     /// Takes the first of these tells as columns, if enough of them are alike. Returns how many had room.
     pub(crate) fn take_alike(&self, tells: &[Tell<'_>]) -> Option<usize> {
         let first = tells.first().filter(|_| tells.len() >= MEAN_RUN_MIN)?;
-        let (route, wanted) = self.room_for_columns(first.set, tells.len())?;
+        let (route, wanted) = self.room_for_columns(first, tells.len())?;
         let tells = &tells[..alike(&tells[..wanted], route)];
         self.take_rows(first, route, tells.iter().map(|tell| tell.key), tells.iter().map(|tell| tell.payload))
     }
 
-    /// The set's route, and how many of `count` messages to check: those that have room now, but enough to gather them.
-    fn room_for_columns(&self, set: SetId, count: usize) -> Option<(SetRoute, usize)> {
+    /// The set's route, and how many of `count` messages like `first` to check: those that have room now, but enough to gather them.
+    fn room_for_columns(&self, first: &Tell<'_>, count: usize) -> Option<(SetRoute, usize)> {
         let state = self.lock();
-        let route = state.route(set).ok()?;
-        Some((route, self.room(&state, count).max(route.gathered_min()).min(count)))
+        let route = state.route(first.set).ok()?;
+        Some((route, self.room(&state, first, count).max(route.gathered_min()).min(count)))
     }
 
-    fn room(&self, state: &State, count: usize) -> usize {
-        self.window.saturating_sub(state.slots()).min(count as u64) as usize
+    /// How many of `count` messages like `first` have room. The last may exceed the window by its further slots.
+    pub(crate) fn room(&self, state: &State, first: &Tell<'_>, count: usize) -> usize {
+        let free = self.window.saturating_sub(state.slots());
+        free.div_ceil(slots_for(first.payload.len()) as u64).min(count as u64) as usize
     }
 
     /// Takes valid tells that are like `first`, and returns how many had room. `None` if they are too few, or the session has ended.
@@ -141,8 +144,8 @@ impl Shared {
         if keys.len() < route.gathered_min() || state.ended.is_some() {
             return None;
         }
-        let count = self.room(&state, keys.len());
-        state.counters.sent += count as u64;
+        let count = self.room(&state, first, keys.len());
+        state.count_alike(first, count);
         state.has_unflushed_tells |= count > 0;
         if count >= route.long_batch() {
             drop(state);
@@ -155,11 +158,12 @@ impl Shared {
         Some(count)
     }
 
-    /// What the messages that are like `first` share.
+    /// What the first slots of the messages that are like `first` share.
     fn header(&self, first: &Tell<'_>, flags: Flags) -> Envelope {
         let (from, to) = (ActorId::client(self.session, 0), ActorId::new(first.set, 0));
-        let zeros = &[0; PAYLOAD_BYTES_MAX][..first.payload.len()];
-        Envelope::new(from, to, first.kind, flags, zeros).expect("the length was checked")
+        let zeros = &[0; MESSAGE_BYTES_MAX][..first.payload.len()];
+        let header = Envelope::new(from, to, first.kind, flags, &[]).ok();
+        header.and_then(|header| header.split(zeros).next()).expect("every message has a first slot")
     }
 
     /// Sorts and queues messages that are [`alike`] and counted as taken. With a part, they are its asks.
@@ -194,7 +198,9 @@ impl Shared {
     fn take_columns(&self, set: SetId, kind: u16, keys: &[u64], payloads: &[u8]) -> Result<usize, (usize, TellError)> {
         let width = payloads.len() / keys.len();
         let tell = |row: usize| Tell { set, key: keys[row], kind, payload: &payloads[row * width..][..width] };
-        if let Some((route, wanted)) = self.room_for_columns(set, keys.len()).filter(|_| width <= PAYLOAD_BYTES_MAX) {
+        if let Some((route, wanted)) =
+            self.room_for_columns(&tell(0), keys.len()).filter(|_| width <= MESSAGE_BYTES_MAX)
+        {
             let valid = &keys[..keys[..wanted].iter().take_while(|key| route.has(**key)).count()];
             let payloads = (0..valid.len()).map(|row| &payloads[row * width..][..width]);
             if let Some(count) = self.take_rows(&tell(0), route, valid.iter().copied(), payloads) {

@@ -8,7 +8,7 @@ use crate::session::SetRoute;
 /// Tells of one kind and length to one set, in the order in which they were taken.
 #[derive(Debug)]
 pub(crate) struct Gathered {
-    /// What all share. Its key and payload are zero.
+    /// What the first slots of all share. Its key and payload are zero.
     header: Envelope,
     route: SetRoute,
     keys: Vec<ActorKey>,
@@ -44,7 +44,7 @@ impl Gathered {
             column.chunks_exact_mut(width).zip(payloads).for_each(|(row, payload)| row.copy_from_slice(payload));
         }
         self.keys.extend(keys);
-        let (start, width) = (self.payloads.len(), self.header.payload_len());
+        let (start, width) = (self.payloads.len(), self.header.message_len());
         self.payloads.resize(self.keys.len() * width, 0);
         let column = &mut self.payloads[start..];
         // A constant width is copied without a call.
@@ -58,7 +58,7 @@ impl Gathered {
     }
 
     fn payloads(&self) -> impl Iterator<Item = &[u8]> {
-        let width = self.header.payload_len();
+        let width = self.header.message_len();
         (0..self.len()).map(move |row| &self.payloads[row * width..][..width])
     }
 
@@ -71,10 +71,7 @@ impl Gathered {
     }
 
     pub(crate) fn envelopes(&self) -> impl Iterator<Item = Envelope> {
-        self.keys.iter().zip(self.payloads()).map(|(&to_key, payload)| {
-            let mut envelope = Envelope { to_key, ..self.header };
-            envelope.payload[..payload.len()].copy_from_slice(payload);
-            envelope
-        })
+        let messages = self.keys.iter().zip(self.payloads());
+        messages.flat_map(|(&to_key, payload)| Envelope { to_key, ..self.header }.split(payload))
     }
 }

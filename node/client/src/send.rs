@@ -40,7 +40,7 @@ impl Session {
         let route = tells.first().and_then(|first| state.route(first.set).ok());
         match route.filter(|&route| tells.len() >= route.sorted_min() && alike(tells, route) == tells.len()) {
             Some(route) => {
-                state.counters.sent += slots as u64;
+                state.count_alike(&tells[0], tells.len());
                 state.has_unflushed_tells = true;
                 drop(state);
                 self.shared.queue_tells(tells, route, None);

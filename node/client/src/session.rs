@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use ringfleet_abi::answer::FAULT_STAMP_AHEAD;
 use ringfleet_abi::limits::{BULK_BYTES_MAX, MESSAGE_BYTES_MAX};
+use ringfleet_abi::slots::slots_for;
 use ringfleet_abi::{
     ActorId, ActorKey, DeadReason, Envelope, Flags, HlcClock, KeySpace, LostReason, SessionId, SetId, ShardId, Verdict,
 };
@@ -725,6 +726,12 @@ impl State {
     /// How much of the window is in use.
     pub(crate) fn slots(&self) -> u64 {
         self.counters.outstanding() + self.continuations
+    }
+
+    /// Counts so many messages as taken that are as long as `first`, and no bulk messages.
+    pub(crate) fn count_alike(&mut self, first: &Tell<'_>, count: usize) {
+        self.counters.sent += count as u64;
+        self.continuations += (count * (slots_for(first.payload.len()) - 1)) as u64;
     }
 
     /// Queues a message that has passed [`check`].

@@ -7,7 +7,7 @@ use ringfleet_proto::limits::FRAME_REPLIES_MAX;
 use ringfleet_proto::now::Now;
 use ringfleet_proto::peer::{Lane, LinkId};
 use ringfleet_proto::wire::failed_tells::FailedTells;
-use ringfleet_proto::wire::{PACKED_SINCE, RepliesWriter, pack_replies, write_reply_run};
+use ringfleet_proto::wire::{LONG_RUNS_SINCE, PACKED_SINCE, RepliesWriter, pack_replies, write_reply_run};
 use ringfleet_runs::Run;
 
 use crate::action::Action;
@@ -96,23 +96,19 @@ impl<'a> Replier<'a> {
         self.append(session, std::slice::from_ref(envelope), effects)
     }
 
-    /// Sends a run of one set's replies behind the session's begun frame. False if the session has no link that takes packed frames.
+    /// Sends a run of one set's replies behind the session's begun frame. False if the session has no link that takes such a run.
     pub fn send_run(&mut self, session: SessionId, run: &Run, effects: &mut Effects) -> bool {
         let found = self.links.for_reply(session, &run.base.envelope());
-        let Some((id, link)) = found.filter(|(_, link)| link.version >= PACKED_SINCE) else { return false };
+        let since = if run.layout().is_long() { LONG_RUNS_SINCE } else { PACKED_SINCE };
+        let Some((id, link)) = found.filter(|(_, link)| link.version >= since) else { return false };
         if !link.replies.is_empty() {
             let frame = finish(link, effects);
             effects.answer(id, frame);
         }
-        for first in (0..run.len()).step_by(FRAME_REPLIES_MAX) {
+        let slots = FRAME_REPLIES_MAX - FRAME_REPLIES_MAX % run.stride();
+        for first in (0..run.len()).step_by(slots) {
             let mut frame = effects.spare_frame();
-            write_reply_run(
-                &mut frame,
-                session,
-                self.lease_end_ms,
-                run,
-                first..run.len().min(first + FRAME_REPLIES_MAX),
-            );
+            write_reply_run(&mut frame, session, self.lease_end_ms, run, first..run.len().min(first + slots));
             effects.answer(id, frame);
         }
         self.traffic.replied_run(self.now_ns, session, run);

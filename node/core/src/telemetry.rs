@@ -111,7 +111,7 @@ impl TrafficMeter {
             return self.asked(now_ns, set, run.iter().filter(|it| it.flags().has(Flags::ASK)).map(|ask| ask.from_key));
         }
         let (meter, session) = (self.sets.entry(set).or_default(), (run.base.from_key >> 32) as u32);
-        meter.unsampled_asks += run.len() as u64;
+        meter.unsampled_asks += run.messages() as u64;
         let is_open = |(_, since_ns): &(u64, u64)| now_ns < since_ns + SEARCH_NS;
         if !self.searched.get(&session).is_some_and(is_open) && self.samples.len() < SAMPLES_MAX {
             let (ask, weight) = (run.get(0).from_key, std::mem::take(&mut meter.unsampled_asks));

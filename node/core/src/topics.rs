@@ -10,6 +10,7 @@ use ringfleet_abi::{Envelope, SessionId, SetId};
 use ringfleet_control::NodeView;
 use ringfleet_proto::now::NS_PER_MS;
 use ringfleet_proto::peer::LinkId;
+use ringfleet_proto::wire::PACKED_SINCE;
 use ringfleet_proto::wire::streams::{Position, Response, pack_published};
 use ringfleet_runs::{Queue, Run};
 
@@ -71,8 +72,8 @@ struct Subscriber {
     /// The subscriber's link or, while it has none, when the subscription expires.
     link: Result<LinkId, u64>,
     skip: bool,
-    /// Whether the subscriber's link takes packed frames.
-    is_packed: bool,
+    /// The data protocol of the subscriber's link.
+    version: u16,
     sent: Cursor,
     consumed: u64,
     /// The view and the losses of the last frame without messages.
@@ -98,17 +99,19 @@ struct Topic {
 
 impl Topic {
     /// Moves a cursor over whole messages, until it has reached either of these numbers.
-    fn advance(&self, mut cursor: Cursor, message: u64, slot: u64) -> Cursor {
+    fn advance(&self, cursor: Cursor, message: u64, slot: u64) -> Cursor {
         if self.end - self.base.message == self.slots.len() as u64 {
             // The log has no long message.
             let steps = message.saturating_sub(cursor.message).min(slot.saturating_sub(cursor.slot));
             return Cursor { message: cursor.message + steps, slot: cursor.slot + steps };
         }
-        while cursor.message < message && cursor.slot < slot {
-            let slots = self.slots.following_slots((cursor.slot - self.base.slot) as usize) as u64 + 1;
-            cursor = Cursor { message: cursor.message + 1, slot: cursor.slot + slots };
+        if cursor.message >= message || cursor.slot >= slot {
+            return cursor;
         }
-        cursor
+        let [from, messages, slots] =
+            [cursor.slot - self.base.slot, message - cursor.message, slot - cursor.slot].map(|count| count as usize);
+        let (messages, slots) = self.slots.pass_messages(from, messages, slots);
+        Cursor { message: cursor.message + messages as u64, slot: cursor.slot + slots as u64 }
     }
 
     /// The cursor before a message. One that has left the log is behind `base`, and its slot means nothing.
@@ -154,8 +157,8 @@ impl Topic {
         let at = Position { first: from.message, ..self.positions[next - 1] };
         Response::Published { id, at, slots: &[] }.encode(frame);
         let range = (from.slot - self.base.slot) as usize..(to.sent.slot - self.base.slot) as usize;
-        if to.is_packed {
-            let taken = pack_published(frame, &self.slots, range) as u64;
+        if to.version >= PACKED_SINCE {
+            let taken = pack_published(to.version, frame, &self.slots, range) as u64;
             to.sent = self.advance(from, until, from.slot + taken);
         } else {
             self.slots.range(range).for_each(|slot| frame.extend_from_slice(bytes_of(&slot)));
@@ -197,7 +200,7 @@ impl Topics {
 
     /// Appends a run of one set's messages by reference.
     pub fn publish_run(&mut self, tag: TopicKey, set: SetId, run: Run) {
-        self.append(tag, set, run.len() as u64).push_run(run);
+        self.append(tag, set, run.messages() as u64).push_run(run);
     }
 
     /// Expands all runs, so that no log keeps a shared buffer.
@@ -246,7 +249,7 @@ impl Topics {
     pub fn subscribe(
         &mut self,
         key: (SessionId, u64),
-        (link, is_packed): (LinkId, bool),
+        (link, version): (LinkId, u16),
         tag: TopicKey,
         skip: bool,
         from: Option<(u64, u64)>,
@@ -263,7 +266,7 @@ impl Topics {
         let consumed = consumed.min(sent.message);
         topic
             .subscribers
-            .insert(key, Subscriber { link: Ok(link), skip, is_packed, sent, consumed, announced: None, idle_view: 0 });
+            .insert(key, Subscriber { link: Ok(link), skip, version, sent, consumed, announced: None, idle_view: 0 });
         true
     }
 

@@ -2,6 +2,7 @@
 //!
 //! A simple packed run is checked by its base alone, and gets a [`Guard`] that its device applies to each message.
 
+use ringfleet_abi::envelope::FLAGS_SHIFT;
 use ringfleet_abi::hlc::check_ahead;
 use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::mutants::{Mutant, is_on};
@@ -43,7 +44,7 @@ impl Validator {
     /// expanded too, because the journal holds the reply to each.
     #[inline]
     pub fn check_packed<'a>(&self, run: &Run<'a>, is_journaled: bool) -> Option<(Block<'a>, Guard)> {
-        let mut block = run.simple().filter(|block| block.rows() >= SHARED_RUN_MIN)?;
+        let mut block = run.simple().filter(|block| block.slots() >= SHARED_RUN_MIN)?;
         let (base, width) = (block.base.envelope(), |column| block.layout.width(column));
         if check_ahead(base.stamp(), self.wall_ms).is_err() {
             return None;
@@ -66,6 +67,16 @@ impl Validator {
 
     fn shard_keys(&self) -> ShardKeys {
         ShardKeys::new(self.keys, self.shards, self.shard.index)
+    }
+
+    /// [`Validator::check_all`] for a run from its slot `skip` on, which begins a row. The decoder has checked the lengths of a long run.
+    #[inline]
+    pub fn check_rows(&self, run: &Run<'_>, skip: usize) -> Option<Flags> {
+        if run.stride() == 1 {
+            return self.check_all(run.envelopes(skip));
+        }
+        let without_length = |slot: Envelope| Envelope { bits: slot.flags().bits() << FLAGS_SHIFT, ..slot };
+        self.check_all(run.envelopes(skip).step_by(run.stride()).map(without_length))
     }
 
     /// Checks a whole run without a decision per envelope. If it has only one-slot messages that [`Validator::check_next`] would take,

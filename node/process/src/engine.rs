@@ -23,7 +23,7 @@ use super::shared::SharedMap;
 use ringfleet_cpu::CpuDevice;
 use ringfleet_device::device::{Device, Full};
 use ringfleet_device::image::Images;
-use ringfleet_device::shm::port::word64;
+use ringfleet_device::shm::port::{word32, word64};
 use ringfleet_device::shm::{profile, runs};
 use ringfleet_device::tables::SharedTable;
 
@@ -113,6 +113,8 @@ impl CpuEngine {
             told: 0,
             check_at_ns: 0,
         };
+        // Relaxed: the agent pushes slots until it sees this.
+        word32(&*engine.map, offset_of!(HostPage, long_runs)).store(1, Ordering::Relaxed);
         engine.show_time();
         engine
     }

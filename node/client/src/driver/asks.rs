@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use ringfleet_abi::hlc::check_ahead;
-use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
+use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ringfleet_abi::mutants::{Mutant, is_on};
+use ringfleet_abi::slots::join;
 use ringfleet_abi::{Envelope, Flags, Incarnation, ShardId};
 use ringfleet_proto::Now;
 
@@ -111,13 +112,13 @@ impl Asks {
     }
 }
 
-/// The ask that an envelope answers, if that is of a batch and the envelope is an actor's whole reply.
+/// The ask that an envelope answers, if that is of a batch and the envelope begins an actor's reply of at most 512 bytes.
 #[inline]
 fn batched_reply(envelope: &Envelope) -> Option<u32> {
     let (_, number) = envelope.to().as_client()?;
-    let is_whole = envelope.payload_len() <= PAYLOAD_BYTES_MAX && envelope.following_slots() == 0;
+    let is_first = envelope.payload_len() <= PAYLOAD_BYTES_MAX;
     let is_reply = !envelope.is_control() && !envelope.flags().has(Flags::PARTIAL_REPLY);
-    (number >= BATCHED_FIRST && is_whole && is_reply).then_some(number)
+    (number >= BATCHED_FIRST && is_first && is_reply).then_some(number)
 }
 
 impl Driver {
@@ -182,7 +183,7 @@ impl Driver {
         }
     }
 
-    /// Takes the first envelopes while they are one-slot replies to one part, with one lock. Returns how many.
+    /// Takes the first envelopes while they are whole replies to one part, with one lock. Returns how many.
     fn answer_part(&mut self, envelopes: &[Envelope]) -> usize {
         let Some(open) = batched_reply(&envelopes[0]).and_then(|number| self.asks.part_of(number)) else { return 0 };
         let (mut taken, mut replies) = (0, open.part.batch.replies());
@@ -192,12 +193,18 @@ impl Driver {
             && open.is_open[at]
             && !(self.has_journal && self.outbound.is_journaled(open.sent[at].shard))
         {
-            replies.answer_in_slot(open.part.index + at, envelope);
-            open.is_open[at] = false;
-            taken += 1;
+            if envelope.following_slots() == 0 {
+                replies.answer_in_slot(open.part.index + at, envelope);
+            } else if let Some(payload) = join(&envelopes[taken..], &mut [0; MESSAGE_BYTES_MAX]) {
+                replies.answer(open.part.index + at, envelope.kind, payload);
+            } else {
+                // The next frame has its last slots.
+                break;
+            }
+            (open.is_open[at], open.open) = (false, open.open - 1);
+            taken += 1 + envelope.slots_after();
         }
         drop(replies);
-        open.open -= taken;
         if open.open == 0 {
             let first = open.part.first;
             self.close_part(first);

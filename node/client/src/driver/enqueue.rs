@@ -50,16 +50,18 @@ impl Driver {
     fn enqueue_bundle(&mut self, bundle: Bundle, stamp: u64) {
         self.buffers.watch(&bundle.buffer);
         for (destination, mut run) in bundle.runs {
-            run.base.hlc = stamp;
+            let stride = run.stride();
+            (run.base.hlc, self.is_extended) = (stamp, self.is_extended || stride > 1);
             // A traced message leaves its run, so that the others need no columns for flags and timestamps.
-            while let Some(row) = self.sampler.choose(&self.shared, run.len()) {
-                let mut traced = [run.get(row)];
+            while let Some(row) = self.sampler.choose(&self.shared, run.messages()) {
+                let slots = row * stride..(row + 1) * stride;
+                let mut traced: Vec<_> = run.envelopes(slots.clone()).collect();
                 mark(&mut traced, self.shared.trace_stamp());
                 if row > 0 {
-                    self.enqueue_to(destination, run.slice(0..row), stamp);
+                    self.enqueue_to(destination, run.slice(0..slots.start), stamp);
                 }
                 self.enqueue_plain(&traced, stamp);
-                run.skip(row + 1);
+                run.skip(slots.end);
             }
             if !run.is_empty() {
                 self.enqueue_to(destination, run, stamp);
@@ -78,10 +80,13 @@ impl Driver {
 
     fn enqueue_mixed(&mut self, set: SetId, run: Run, stamp: u64) {
         let rest = if run.base.envelope().flags().has(Flags::ASK) {
-            let (asks, sent) = (run.clone(), &mut self.sent);
+            let (asks, stride, sent) = (run.clone(), run.stride(), &mut self.sent);
             let numbers = asks.column(Column::Sender, 0..asks.len()).as_chunks().0;
-            self.outbound.enqueue_mixed(set, run, |row, shard, position| {
-                sent.push((u32::from_le_bytes(numbers[row]), Sent { shard, position, is_extended: false }));
+            self.outbound.enqueue_mixed(set, run, |slot, shard, position| {
+                let (row, part) = if stride == 1 { (slot, 0) } else { (slot / stride, slot % stride) };
+                if part == 0 {
+                    sent.push((u32::from_le_bytes(numbers[row]), Sent { shard, position, is_extended: stride > 1 }));
+                }
             })
         } else {
             self.outbound.enqueue_mixed(set, run, |_, _, _| {})
@@ -106,7 +111,8 @@ impl Driver {
             let position = position + self.outbound.left(shard);
             let numbers =
                 run.column(Column::Sender, 0..run.len()).as_chunks().0.iter().map(|it| u32::from_le_bytes(*it));
-            self.sent.extend(numbers.zip((position..).map(|position| Sent { shard, position, is_extended: false })));
+            let (positions, is_extended) = ((position..).step_by(run.stride()), run.stride() > 1);
+            self.sent.extend(numbers.zip(positions.map(|position| Sent { shard, position, is_extended })));
         }
         match self.outbound.enqueue_run(shard, run) {
             Ok(0) => self.want_owner(shard),

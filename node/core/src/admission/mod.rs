@@ -204,7 +204,7 @@ impl AdmissionHandler<'_> {
             return self.trunk_handler().refuse_run(sender.slot, &run.header);
         };
         let rows =
-            guard_trunk_rows(self.buffers.share(frame, &block, 0..block.rows()), set, sender.source, run.may_ask());
+            guard_trunk_rows(self.buffers.share(frame, &block, 0..block.slots()), set, sender.source, run.may_ask());
         let Self { now, config, durable, trunks, residence, inbound, effects, flow, traffic, ledger, .. } = self;
         let mut handler = TrunkHandler { now: *now, config, durable, trunks, residence, inbound, effects };
         handler.enqueue_run(trunk, run, rows, &mut RowAccounts { flow, traffic, ledger });

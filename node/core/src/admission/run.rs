@@ -199,7 +199,7 @@ impl AdmissionHandler<'_> {
         }
     }
 
-    /// The fast path, for a run of valid one-slot messages. A packed run is queued by reference to its frame, and any other is copied.
+    /// The fast path, for a run of valid messages of one shape. A packed run is queued by reference to its frame, and any other is copied.
     ///
     /// Returns whether the run may have asks, or `None` if it has queued nothing because each message needs a decision.
     #[inline]
@@ -210,14 +210,17 @@ impl AdmissionHandler<'_> {
         frame: &mut FrameBytes<'_>,
     ) -> Option<bool> {
         let (run, skip) = (admitted.run, admitted.duplicates as usize);
+        if skip > 0 && !skip.is_multiple_of(run.stride()) {
+            return None;
+        }
         let queue = self.residence.queue_mut(admitted.device, admitted.worker);
         if let Some((block, guard)) = validator.check_packed(run, self.durable.is_journaled(run.header.shard.set))
             && (admitted.producer.is_none() || may_be_records(&block))
         {
-            queue.push_run(self.buffers.share(frame, &block, skip..block.rows()).guarded(guard));
+            queue.push_run(self.buffers.share(frame, &block, skip..block.slots()).guarded(guard));
             return Some(run.may_ask());
         }
-        let flags = validator.check_all(run.envelopes(skip))?;
+        let flags = validator.check_rows(run, skip)?;
         queue.extend(run.envelopes(skip).map(|envelope| validator.with_session(envelope)));
         Some(flags.has(Flags::ASK))
     }

@@ -105,6 +105,9 @@ impl Egress<'_> {
         match (destination, from) {
             (Destination::Shard(shard), _) => {
                 let is_routed = self.residence.set(shard.set).is_some() && !self.residence.is_direct(device, shard);
+                if run.layout().is_long() {
+                    self.warn_if_old(shard);
+                }
                 return if is_routed { self.outbound.enqueue_run(shard, run).err() } else { Some(run) };
             }
             // A channel in a trunk leads to another node, so its shard has no direct route.

@@ -10,7 +10,7 @@ use ringfleet_proto::wire::key_texts::Request as KeyRequest;
 use ringfleet_proto::wire::producers::{Marks, Request as ProducerRequest};
 use ringfleet_proto::wire::streams::{Refusal, Request};
 use ringfleet_proto::wire::transfer::Transfer;
-use ringfleet_proto::wire::{Deliver, Frame, PACKED_SINCE, decode, decode_at};
+use ringfleet_proto::wire::{Deliver, Frame, decode, decode_at};
 
 use super::poll::Polled;
 use super::{NodeProto, SELF_LINK};
@@ -278,7 +278,7 @@ impl NodeProto {
     fn handle_request(&mut self, link: LinkId, session: SessionId, request: Request) {
         match request {
             Request::Subscribe { id, topic, skip, from, consumed } => {
-                let to = (link, self.links.version_of(link) >= PACKED_SINCE);
+                let to = (link, self.links.version_of(link));
                 let client_scope =
                     self.links.get(link).map(|link| &link.client_scope).filter(|it| it.may_subscribe(topic));
                 let (topic, from) = (client_scope.map(|it| (it.tenant, topic)), from.map(|from| (from, consumed)));

@@ -285,7 +285,7 @@ impl WorkerQueue {
         if let Some(last) = count.checked_sub(1) {
             count += self.pending.following_slots(last);
             if count > free {
-                count = (0..last).rfind(|&at| self.pending.following_slots(at) == 0).map_or(0, |at| at + 1);
+                count = self.pending.last_boundary(last);
             }
         }
         self.pending.parts(0..count).for_each(|part| self.in_ring.push_part(part));
@@ -326,10 +326,12 @@ impl WorkerQueue {
         Some(done)
     }
 
-    /// The worker has dead-lettered the slot at this position, as malformed or as part of a record without room.
+    /// The worker has dead-lettered the message at this position, as malformed or as a record without room.
     pub fn note_rejected(&mut self, position: u64) {
         if (self.done_total..self.pushed_total).contains(&position) {
-            self.rejected.insert(position);
+            let at = (position - self.done_total) as usize;
+            let following = if at < self.in_ring.len() { self.in_ring.following_slots(at) } else { 0 };
+            self.rejected.extend(position..self.pushed_total.min(position + 1 + following as u64));
         }
     }
 

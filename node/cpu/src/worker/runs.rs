@@ -6,7 +6,7 @@
 use std::sync::mpsc::{Receiver, Sender};
 
 use ringfleet_abi::{Consumer, Envelope, Flags, Producer, SetId, ShardId};
-use ringfleet_runs::{Bundle, Destination, MIXED_SHARDS_MIN, Run, Sorter, is_simple};
+use ringfleet_runs::{Bundle, Destination, MIXED_SHARDS_MIN, Run, Sorter, begins_long, is_simple};
 
 use crate::memory::HeapRing;
 use crate::outbound::Lane;
@@ -28,7 +28,7 @@ pub(crate) fn run_marker() -> Envelope {
     marker
 }
 
-/// Moves the ingress into a ring that only the worker uses, with a slot for each message of a run.
+/// Moves the ingress into a ring that only the worker uses, with the slots of each message of a run.
 #[derive(Debug)]
 pub(crate) struct Intake {
     slots: Consumer<HeapRing>,
@@ -104,7 +104,9 @@ impl Packer {
         };
         let is_mixed = |set| sets.get(set).is_some_and(|entry| entry.map.shards() >= MIXED_SHARDS_MIN);
         let destination = |envelope: &Envelope| match is_mixed(envelope.to_set) {
-            true => is_simple(envelope).then_some((Destination::Set(SetId(envelope.to_set)), 0)),
+            true => {
+                (is_simple(envelope) || begins_long(envelope)).then_some((Destination::Set(SetId(envelope.to_set)), 0))
+            }
             false => Destination::of(envelope, || shard_of(envelope)),
         };
         let is_first_mixed = slots.clone().next().is_some_and(|first| is_mixed(first.to_set));

@@ -13,15 +13,16 @@ use ringfleet_abi::{Envelope, SetId, ShardId, ShardIndex, WorkerIndex};
 use ringfleet_kernels::layout::{HostPage, RUN_CLIENT, RUN_HASHED, RunSlot};
 use ringfleet_runs::{Block, Buffer, Column, Guard, Layout, Part, Run, ShardKeys};
 
-use super::port::{DEST_RUN, IngressPort, word64};
+use super::port::{DEST_RUN, IngressPort, word32, word64};
 use super::sync::Ordering;
 use crate::host_memory::{HostMemory, HostPart};
 
-/// Messages of one slot. One warp expands them, so a longer run is shared among several.
-const SLOT_MESSAGES_MAX: usize = 1024;
+/// The slots that one [`RunSlot`] stands for. One warp expands them, so a longer run is shared among several.
+const EXPANDED_MAX: usize = 1024;
 const COLUMN_ALIGN: usize = 8;
 
-fn padded_bytes(layout: Layout, rows: usize) -> usize {
+fn padded_bytes(layout: Layout, slots: usize) -> usize {
+    let rows = slots / layout.stride();
     Column::ALL.iter().map(|&column| (rows * layout.width(column)).next_multiple_of(COLUMN_ALIGN)).sum()
 }
 
@@ -62,14 +63,19 @@ impl RunPort {
         }
     }
 
-    /// The same for these messages of a run.
+    /// The same for these slots of a run.
     pub fn push_run<M: HostMemory>(&mut self, memory: &M, worker: WorkerIndex, run: &Run, rows: Range<usize>) -> usize {
         let guard = run.guard().expect("C11: every run for a device has a guard");
         // Two slots' columns fit at once, wherever the ring wraps.
-        let fitting = (self.area.bytes() / 4 / run.layout().row_bytes().max(1)).clamp(1, SLOT_MESSAGES_MAX);
-        let mut next = rows.start;
+        let (stride, fitting) = (run.stride(), self.area.bytes() / 4 / run.layout().row_bytes().max(1));
+        // Relaxed: it is stored before the device takes its first message.
+        let takes_long = || word32(memory, offset_of!(HostPage, long_runs)).load(Ordering::Relaxed) != 0;
+        if run.layout().is_long() && !(takes_long() && fitting > 0 && run.is_whole(rows.clone())) {
+            return run.envelopes(rows).take_while(|slot| self.slots.push(memory, worker, slot)).count();
+        }
+        let (fitting, mut next) = (fitting.clamp(1, EXPANDED_MAX / stride) * stride, rows.start);
         while next < rows.end {
-            let count = self.slots.room(memory, worker, (rows.end - next).min(fitting));
+            let count = self.slots.room(memory, worker, (rows.end - next).min(fitting)) / stride * stride;
             let bytes = padded_bytes(run.layout(), count);
             let Some(position) = (count > 0).then(|| self.allocate(memory, bytes)).flatten() else { break };
             let mut at = position as usize & (self.area.bytes() - 1);
@@ -135,12 +141,12 @@ fn describe(run: &Run, guard: &Guard, position: u64, count: usize) -> RunSlot {
 #[must_use]
 pub unsafe fn read(area: HostPart, slot: &Envelope) -> Option<Run> {
     let RunSlot { base, first, span, position, count, layout, checks, set } = bytemuck::cast(*slot);
-    let (layout, rows) = (Layout::from_bits(layout)?, usize::from(count));
-    let (at, length) = (position as usize & (area.bytes() - 1), padded_bytes(layout, rows));
+    let (layout, slots) = (Layout::read(layout, bytemuck::bytes_of(&base))?, usize::from(count));
+    let (at, length) = (position as usize & (area.bytes() - 1), padded_bytes(layout, slots));
     // SAFETY: by the caller's promise.
     let padded = (length <= area.bytes() - at).then(|| unsafe { area.copy_out(at, length) })?;
     let (mut bytes, mut at) = (Vec::with_capacity(length), 0);
-    for length in Column::ALL.map(|column| rows * layout.width(column)) {
+    for length in Column::ALL.map(|column| slots / layout.stride() * layout.width(column)) {
         bytes.extend_from_slice(&padded[at..at + length]);
         at += length.next_multiple_of(COLUMN_ALIGN);
     }
@@ -151,6 +157,6 @@ pub unsafe fn read(area: HostPart, slot: &Envelope) -> Option<Run> {
     // The slot names a worker, so the shard's index is not needed.
     let (shard, flags) = (ShardId::new(SetId(set), ShardIndex(0)), Envelope { bits: checks, ..*slot }.flags());
     let (guard, buffer) = (Guard { shard, keys, flags, is_client: checks & RUN_CLIENT != 0 }, Buffer::new(bytes));
-    let (block, _) = Block::split_columns(buffer.bytes(), bytemuck::cast(base), layout, rows)?;
-    Some(Run::new(&buffer, &block, 0..rows).guarded(guard))
+    let (block, _) = Block::split_columns(buffer.bytes(), bytemuck::cast(base), layout, slots)?;
+    Some(Run::new(&buffer, &block, 0..slots).guarded(guard))
 }

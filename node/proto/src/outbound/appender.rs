@@ -1,11 +1,10 @@
 //! Appending many messages to their channels, with the bookkeeping done once per channel.
 
 use ringfleet_abi::{Envelope, ShardId};
-use ringfleet_runs::is_simple;
 
 use super::Outbound;
 
-/// Appends one-slot messages. The bounds and the lists of ready channels are updated when it is dropped.
+/// Appends slots. The bounds and the lists of ready channels are updated when it is dropped.
 #[derive(Debug)]
 pub struct Appender<'a>(&'a mut Outbound);
 
@@ -33,7 +32,7 @@ impl Appender<'_> {
         let slot = routes.of(shard)?.channel.checked_sub(1)?;
         let channel = &mut channels[slot as usize];
         if let Some(joined) = channel.joined {
-            return is_simple(envelope).then(|| self.0.push_to_trunk(joined.trunk, shard, envelope));
+            return joined.takes(envelope).then(|| self.0.push_to_trunk(joined.trunk, shard, envelope));
         }
         let position = channel.len();
         if !channel.is_unbooked {

@@ -24,7 +24,7 @@
 
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_abi::{Envelope, Epoch, ShardId};
-use ringfleet_runs::{Part, Queue};
+use ringfleet_runs::{Part, Queue, begins_long, is_simple};
 
 use crate::limits::{BACKOFF_MS_FIRST, BACKOFF_MS_MAX, TRUNK_REST_MS_FIRST, TRUNK_REST_MS_MAX};
 use crate::now::NS_PER_MS;
@@ -64,6 +64,24 @@ pub(super) struct Joined {
     pub trunk: u32,
     /// The position behind its last slot then.
     pub end: u64,
+    /// Whether the trunk's link carries long runs.
+    pub has_long_messages: bool,
+}
+
+impl Joined {
+    /// Whether the trunk takes a slot. It takes the later slots of a message if it has taken the first.
+    #[inline]
+    pub fn takes(&self, slot: &Envelope) -> bool {
+        is_simple(slot) || self.has_long_messages && (begins_long(slot) || slot.is_continuation())
+    }
+
+    #[inline]
+    pub fn takes_part(&self, part: &Part<'_>) -> bool {
+        match part {
+            Part::Plain(slots) => slots.iter().all(|slot| self.takes(slot)),
+            Part::Packed(run, _) => self.has_long_messages || !run.layout().is_long(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -100,7 +118,7 @@ pub(super) struct Channel {
     /// Whether the current [`super::Appender`] has added to it.
     pub is_unbooked: bool,
     pub joined: Option<Joined>,
-    /// Whether the last run that it was given was long.
+    /// Whether the last run that it was given had many slots.
     pub has_long_runs: bool,
     /// Whether it has left a trunk with sent rows, which nothing may acknowledge to it.
     pub must_resend: bool,
@@ -145,16 +163,7 @@ impl Channel {
     /// The slots, other than the first, of the messages that end at or before sequence `through`.
     pub fn continuations(&self, through: u64) -> u64 {
         let count = (through.saturating_sub(self.base - 1) as usize).min(self.len());
-        let (mut at, mut sum) = (0, 0);
-        for part in self.unacked.parts(0..count) {
-            if let Part::Plain(slots) = part {
-                let firsts = slots.iter().zip(at..).filter(|(slot, _)| !slot.is_continuation());
-                let following = firsts.map(|(slot, at)| (slot.slots_after(), at));
-                sum += following.filter(|(following, at)| at + following < count).map(|(it, _)| it as u64).sum::<u64>();
-            }
-            at += part.slots();
-        }
-        sum
+        self.unacked.continuations(0..self.unacked.last_boundary(count)) as u64
     }
 
     #[inline]
@@ -320,7 +329,7 @@ impl Channel {
         let last = self.len().min(from + room) - 1;
         let mut end = self.len().min(last + 1 + self.unacked.following_slots(last));
         if end - from > writer.capacity() {
-            end = (from..last).rfind(|&at| self.unacked.following_slots(at) == 0).map_or(from, |at| at + 1);
+            end = self.unacked.last_boundary(last).max(from);
         }
         if end == from {
             return 0;

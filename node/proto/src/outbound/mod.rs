@@ -47,7 +47,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Envelope, Epoch, Incarnation, LostReason, SetId, ShardId};
-use ringfleet_runs::{Run, is_simple};
+use ringfleet_runs::{Part, Run};
 
 use self::channel::{Channel, Gate};
 use self::peers::Peers;
@@ -111,7 +111,7 @@ pub struct Outbound {
     stats: OutboundStats,
     events: VecDeque<OutboundEvent>,
     with_events: bool,
-    /// Handled slots that were not the first of their message. Counted from the first long message that a client enqueues.
+    /// Handled slots that were not the first of their message. Only a client counts them.
     continuations: Option<u64>,
 }
 
@@ -143,7 +143,7 @@ impl Outbound {
             stats: OutboundStats::default(),
             events: VecDeque::new(),
             with_events: true,
-            continuations: None,
+            continuations: source.is_client().then_some(0),
         }
     }
 
@@ -198,9 +198,7 @@ impl Outbound {
     /// [`EnqueueError`]; the message has not been taken then.
     pub fn enqueue(&mut self, shard: ShardId, envelope: &Envelope) -> Result<usize, EnqueueError> {
         let slot = self.channel_of(shard)?;
-        if envelope.is_continuation() {
-            self.continuations.get_or_insert(0);
-        } else if self.room(shard) == 0 {
+        if !envelope.is_continuation() && self.room(shard) == 0 {
             return Err(EnqueueError::NoRoom);
         }
         Ok(self.push(slot, envelope))
@@ -228,8 +226,11 @@ impl Outbound {
     pub fn enqueue_run(&mut self, shard: ShardId, run: Run) -> Result<usize, Run> {
         let slot = self.channel_of(shard).ok().filter(|&slot| !self.channels[slot as usize].given_up);
         let Some(slot) = slot else { return Err(run) };
-        if let Some(joined) = self.channels[slot as usize].joined {
-            return Ok(self.push_run_to_trunk(joined.trunk, shard, run));
+        match self.channels[slot as usize].joined {
+            Some(joined) if joined.takes_part(&Part::Packed(&run, 0..run.len())) => {
+                return Ok(self.push_run_to_trunk(joined.trunk, shard, run));
+            }
+            _ => self.leave(slot),
         }
         let Channel { unacked: queue, has_long_runs, .. } = &mut self.channels[slot as usize];
         *has_long_runs = run.len() >= TRUNK_RUN_MAX;
@@ -403,7 +404,7 @@ impl Outbound {
     fn push(&mut self, slot: u32, envelope: &Envelope) -> usize {
         let Channel { shard, joined, .. } = self.channels[slot as usize];
         match joined {
-            Some(joined) if is_simple(envelope) => return self.push_to_trunk(joined.trunk, shard, envelope),
+            Some(joined) if joined.takes(envelope) => return self.push_to_trunk(joined.trunk, shard, envelope),
             _ => self.leave(slot),
         }
         let channel = &mut self.channels[slot as usize];

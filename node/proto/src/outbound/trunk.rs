@@ -2,7 +2,7 @@
 //!
 //! A channel *joins* with one of its runs. Its further messages are rows of the trunk, which is numbered, kept and acknowledged as a
 //! whole. A row has no sequence number of its channel: both ends count. Whatever needs a channel's own state makes it `leave` first.
-//! `specs/Trunk.tla` is the model, and `node::trunks` the other end.
+//! A long message counts as a row for each of its slots. `specs/Trunk.tla` is the model, and `node::trunks` the other end.
 //!
 //! ```text
 //!   rows:   handled | accepted | sent | not sent |
@@ -15,13 +15,13 @@ use std::collections::VecDeque;
 use std::iter::repeat_n;
 
 use ringfleet_abi::{Envelope, Epoch, Incarnation, SetId, ShardId, ShardIndex};
-use ringfleet_runs::{Groups, MIXED_SHARDS_MIN, Part, Queue, Run, Sharding, is_simple};
+use ringfleet_runs::{Groups, MIXED_SHARDS_MIN, NO_SHARD, Queue, Run, Sharding};
 
 use super::channel::{Channel, Joined};
 use super::{Outbound, OutboundEvent};
 use crate::map::IdMap;
 use crate::peer::Source;
-use crate::wire::{DeliverWriter, RunHeader, TRUNK, TRUNKS_SINCE};
+use crate::wire::{DeliverWriter, LONG_RUNS_SINCE, RunHeader, TRUNK, TRUNKS_SINCE};
 
 /// Marks the slot of a trunk in a peer's list of ready channels.
 pub(super) const TRUNK_SLOT: u32 = 1 << 31;
@@ -67,6 +67,15 @@ impl Trunk {
 
     pub fn has_unsent(&self) -> bool {
         self.kept_sent() < self.rows.len()
+    }
+
+    /// How many of its first rows are later slots of a message whose channel has not left. `count` of those rows have their channel.
+    fn continuations(&self, rows: usize, count: usize) -> usize {
+        if count == rows || !self.rows.may_have_long() {
+            return self.rows.continuations(0..rows);
+        }
+        let slots = self.rows.range(0..rows).zip(&self.shards);
+        slots.filter(|(slot, shard)| slot.is_continuation() && **shard != NO_SHARD).count()
     }
 
     pub fn set(&self) -> Option<SetId> {
@@ -180,12 +189,16 @@ impl Outbound {
     }
 
     /// Appends the messages of a run whose channels are in trunks, and returns the others. Like an [`Appender`](super::Appender), it
-    /// checks no bound. `placed` hears of each row that was taken, with its shard and its position, counted as by [`Outbound::left`].
+    /// checks no bound. `placed` hears of each slot that was taken, with its shard and its position, counted as by [`Outbound::left`].
     #[inline]
     pub fn enqueue_mixed(&mut self, set: SetId, run: Run, mut placed: impl FnMut(usize, ShardId, u64)) -> Option<Run> {
         let Some(sharding) = self.trunks.set(set).map(|it| it.sharding).filter(|_| self.trunks.joined > 0) else {
             return Some(run);
         };
+        let is_old = |trunk: &Trunk| trunk.to.is_some_and(|(peer, _)| self.peers.of(peer).version < LONG_RUNS_SINCE);
+        if run.layout().is_long() && self.trunks.all.iter().any(is_old) {
+            return Some(run);
+        }
         let Trunks { sets, shards, .. } = &mut self.trunks;
         shards.clear();
         run.shards(sharding, shards);
@@ -242,7 +255,7 @@ impl Outbound {
         self.pushed_to_trunk(at, shard, count)
     }
 
-    /// The same for a simple message.
+    /// The same for a slot that the trunk [takes](Joined::takes).
     #[inline]
     pub(super) fn push_to_trunk(&mut self, at: u32, shard: ShardId, envelope: &Envelope) -> usize {
         self.trunks.all[at as usize].rows.push(envelope);
@@ -282,7 +295,7 @@ impl Outbound {
             && self.routes.of(channel.shard).is_some_and(|route| !route.journaled)
     }
 
-    /// Its unsent messages move to the trunk. Returns false if one of them is not simple.
+    /// Its unsent messages move to the trunk. Returns false if the trunk does not take one of them.
     pub(super) fn join(&mut self, slot: u32, peer: u32) -> bool {
         let (channel, trunks) = (&mut self.channels[slot as usize], &mut self.trunks);
         let unsent = (channel.sent_through + 1 - channel.base) as usize..channel.len();
@@ -290,8 +303,8 @@ impl Outbound {
         if channel.maybe_through > channel.sent_through {
             return false;
         }
-        let is_plain = |part: Part<'_>| !matches!(part, Part::Plain(slots) if !slots.iter().all(is_simple));
-        if !channel.unacked.parts(unsent.clone()).all(is_plain) {
+        let joined = Joined { trunk: 0, end: 0, has_long_messages: self.peers.of(peer).version >= LONG_RUNS_SINCE };
+        if !channel.unacked.parts(unsent.clone()).all(|part| joined.takes_part(&part)) {
             channel.rest(self.now.mono_ns);
             return false;
         }
@@ -304,7 +317,7 @@ impl Outbound {
         });
         let tally = trunks.tally_mut(channel.shard);
         (tally.end, tally.trunk) = (tally.left + channel.len() as u64, at as u32 + 1);
-        channel.joined = Some(Joined { trunk: at as u32, end: tally.end - unsent.len() as u64 });
+        channel.joined = Some(Joined { trunk: at as u32, end: tally.end - unsent.len() as u64, ..joined });
         trunks.joined += 1;
         if !unsent.is_empty() {
             let trunk = &mut trunks.all[at];
@@ -317,7 +330,7 @@ impl Outbound {
         true
     }
 
-    /// Writes a run of at most `room` rows, and returns how many. A trunk with more takes another turn.
+    /// Writes a run of at most `room` rows and the rest of their last message, and returns how many. A trunk with more takes another turn.
     pub(super) fn send_trunk(&mut self, at: u32, writer: &mut DeliverWriter<'_>, room: usize) -> usize {
         let trunk = &mut self.trunks.all[at as usize];
         let rows = trunk.kept_sent()..trunk.rows.len().min(trunk.kept_sent() + room);
@@ -325,7 +338,8 @@ impl Outbound {
         let Some((peer, set)) = trunk.to.filter(|_| !rows.is_empty()) else { return 0 };
         let (shard, first_seq) = (ShardId::new(set, TRUNK), trunk.sent + 1);
         let header = RunHeader { shard, count: 0, generation: 1, attempt: 1, epoch: Epoch::NONE, first_seq };
-        let count = writer.run_from(&header, &trunk.rows, rows);
+        let end = rows.end + trunk.rows.following_slots(rows.end - 1);
+        let count = writer.run_from(&header, &trunk.rows, rows.start..end);
         trunk.sent += count as u64;
         trunk.is_listed = trunk.has_unsent();
         let peer = self.peers.of_mut(peer);
@@ -341,7 +355,12 @@ impl Outbound {
         };
         let Trunks { all, sets, .. } = &mut self.trunks;
         let trunk = &mut all[at];
-        if accepted > trunk.sent || accepted < trunk.accepted || handled < trunk.handled {
+        let ends_inside =
+            || handled > trunk.handled && trunk.rows.following_slots((handled - trunk.handled) as usize - 1) > 0;
+        if !(trunk.accepted..=trunk.sent).contains(&accepted)
+            || !(trunk.handled..=accepted).contains(&handled)
+            || ends_inside()
+        {
             self.stats.impossible_answers += 1;
             return;
         }
@@ -354,6 +373,9 @@ impl Outbound {
                     count += 1;
                 }
             }
+        }
+        if let Some(sum) = &mut self.continuations {
+            *sum += trunk.continuations(rows, count) as u64;
         }
         trunk.shards.drain(..rows);
         trunk.rows.drop_front(rows);

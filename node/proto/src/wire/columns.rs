@@ -2,10 +2,18 @@
 
 use ringfleet_abi::Envelope;
 use ringfleet_abi::limits::ENVELOPE_BYTES;
-use ringfleet_runs::{Block, Layout};
+use ringfleet_runs::{Block, Forms, Layout};
 
 /// The first version with packed frames.
 pub const PACKED_SINCE: u16 = 5;
+/// The first version in whose packed frames a message of several slots may be one row.
+pub const LONG_RUNS_SINCE: u16 = 8;
+
+/// The blocks that the packed frames of a version may have.
+#[must_use]
+pub fn forms_of(version: u16) -> Forms {
+    if version >= LONG_RUNS_SINCE { Forms::Long } else { Forms::Short }
+}
 
 /// The envelopes of a run, or of a frame of replies.
 #[derive(Clone, Copy, Debug)]
@@ -30,12 +38,18 @@ impl<'a> Envelopes<'a> {
         if let Self::Packed(block) = *self { Some(block) } else { None }
     }
 
+    /// The slots of each row.
+    #[inline]
+    pub(super) fn stride(&self) -> usize {
+        self.block().map_or(1, |block| block.layout.stride())
+    }
+
     /// All from the `skip`-th on.
     #[inline]
     pub(super) fn iter(&self, skip: usize) -> impl ExactSizeIterator<Item = Envelope> + Clone + use<'a> {
         let (plain, count) = match *self {
             Self::Plain(bytes) => (bytes, bytes.len() / ENVELOPE_BYTES),
-            Self::Packed(block) => (&[][..], block.rows()),
+            Self::Packed(block) => (&[][..], block.slots()),
         };
         let rows = skip.min(count)..count;
         let mut packed = self.block().map(|block| block.envelopes(rows.clone()));

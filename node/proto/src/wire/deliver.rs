@@ -3,9 +3,9 @@
 //! A run of a packed frame has its envelopes as columns. Its count shares a word with what its sender declares:
 //!
 //! ```text
-//!   bits 0-13 count | 14 simple: only ordinary one-slot messages | 15 it may have asks | 16-31 layout
+//!   bits 0-13 count | 14 simple: each row is an ordinary message | 15 it may have asks | 16-31 layout
 //! ```
-//! The receiver relies on both flags without reading the messages, and its device rejects those that contradict them.
+//! The count is of slots. The receiver relies on both flags without reading the messages, and its device rejects those that contradict them.
 //!
 //! From [`TRUNKS_SINCE`] on, the top bit of the first sequence number says that the run's channel joins its trunk. A run of a trunk names
 //! the shard [`TRUNK`] of its set, and is numbered in the trunk. Its generation, attempt and epoch mean nothing.
@@ -15,9 +15,9 @@ use std::ops::Range;
 use bytemuck::cast_slice;
 use ringfleet_abi::limits::{BULK_SLOTS_MAX, ENVELOPE_BYTES, MESSAGE_SLOTS_MAX};
 use ringfleet_abi::{Envelope, Epoch, ShardId, ShardIndex};
-use ringfleet_runs::{Block, Layout, NO_SHARD, Part, Queue};
+use ringfleet_runs::{Block, Forms, Layout, NO_SHARD, Part, Queue};
 
-use super::columns::{Envelopes, PACKED_SINCE};
+use super::columns::{Envelopes, PACKED_SINCE, forms_of};
 use super::{
     KIND_DELIVER, KIND_PACKED_DELIVER, KIND_TRUNK_DELIVER, PROTOCOL_MIN, WireError, begin, source_of, source_words,
     u16_at, u32_at, u64_at,
@@ -105,7 +105,13 @@ impl<'a> Run<'a> {
         self.envelopes.block()
     }
 
-    /// Its columns, if its sender declares that it has only ordinary one-slot messages.
+    /// The slots of each row: more than one in a long run.
+    #[inline]
+    pub fn stride(&self) -> usize {
+        self.envelopes.stride()
+    }
+
+    /// Its columns, if its sender declares that each row is an ordinary message.
     #[inline]
     pub fn simple(&self) -> Option<Block<'a>> {
         self.envelopes.block().filter(|_| self.declared & SIMPLE != 0)
@@ -171,7 +177,8 @@ fn split_run(body: &[u8], kind: u16) -> Result<(Run<'_>, &[u8]), WireError> {
     }
     let bad = |field| WireError::Field { kind: "deliver", field };
     let (count, declared, layout) = if kind != KIND_DELIVER {
-        let (word, layout) = (u16_at(body, 4), Layout::from_bits(u16_at(body, 6)).ok_or(bad("layout"))?);
+        let word = u16_at(body, 4);
+        let layout = Layout::read(u16_at(body, 6), &body[RUN_HEADER_BYTES..]).ok_or(bad("layout"))?;
         ((word & (SIMPLE - 1)).into(), word & (SIMPLE | MAY_ASK), Some(layout))
     } else {
         (u32_at(body, 4), 0, None)
@@ -228,6 +235,7 @@ pub struct DeliverWriter<'b> {
     runs: u32,
     envelopes: usize,
     is_packed: bool,
+    forms: Forms,
     /// Where the last run begins.
     last: usize,
 }
@@ -246,7 +254,7 @@ impl<'b> DeliverWriter<'b> {
         for word in [id, header.lease_end_ms, header.placement_index] {
             buffer.extend_from_slice(&word.to_le_bytes());
         }
-        Self { buffer, start, runs: 0, envelopes: 0, is_packed, last: start }
+        Self { buffer, start, runs: 0, envelopes: 0, is_packed, forms: forms_of(version), last: start }
     }
 
     /// Appends a run whose envelopes lie in two pieces.
@@ -256,8 +264,9 @@ impl<'b> DeliverWriter<'b> {
             pieces.0.len() + pieces.1.len(),
             "a run's count is the number of its envelopes"
         );
-        let envelopes: Queue = pieces.0.iter().chain(pieces.1).copied().collect();
-        self.run_from(header, &envelopes, 0..envelopes.len());
+        let slots = [pieces.0, pieces.1].concat();
+        let forms = if ringfleet_runs::Run::of(&slots).layout().is_long() { self.forms } else { Forms::Short };
+        self.write_run(header, &Queue::from(slots), 0..header.count as usize, forms);
     }
 
     /// How many slots the next run may have, not counting the rest of its last message.
@@ -281,6 +290,12 @@ impl<'b> DeliverWriter<'b> {
 
     /// Appends a run of these slots of a queue, or of the first messages among them. Returns its count, which replaces the header's.
     pub fn run_from(&mut self, header: &RunHeader, queue: &Queue, slots: Range<usize>) -> usize {
+        // The receiver of a trunk reads no rows, and its device rejects a row that is no whole message.
+        let is_trunk = header.shard.index == TRUNK && self.forms == Forms::Long;
+        self.write_run(header, queue, slots, if is_trunk { Forms::Runs } else { self.forms })
+    }
+
+    fn write_run(&mut self, header: &RunHeader, queue: &Queue, slots: Range<usize>, forms: Forms) -> usize {
         if header.shard.index == TRUNK && self.is_packed {
             self.declare_trunks();
         }
@@ -290,7 +305,7 @@ impl<'b> DeliverWriter<'b> {
         self.buffer.extend_from_slice(cast_slice(&[header.epoch.0, header.first_seq]));
         let (count, word) = if self.is_packed {
             assert!(slots.len() <= PACKED_ENVELOPES_MAX, "C9: a run of {} envelopes", slots.len());
-            let packed = queue.pack(slots, self.buffer);
+            let packed = queue.pack(slots, self.buffer, forms);
             let declared = (u16::from(packed.is_simple) * SIMPLE) | (u16::from(packed.may_ask) * MAY_ASK);
             (packed.count, packed.count as u32 | u32::from(declared) | u32::from(packed.layout.bits()) << 16)
         } else {

@@ -21,7 +21,7 @@
 //! Decoding never panics, reads nothing beyond the frame and allocates nothing: counts are checked against the length first.
 //!
 //! Frames have no optional fields and no general-purpose compression. A kind of frame never changes its meaning; a new version adds
-//! kinds ([`Versions`]).
+//! kinds, or values that earlier ones refuse ([`Versions`]).
 
 mod answer;
 mod columns;
@@ -46,7 +46,7 @@ mod versions;
 pub use answer::{
     ACK_BYTES, ANSWER_BYTES, ANSWERS_HEADER_BYTES, Answer, Answers, AnswersWriter, SHORT_ANSWERS_HEADER_BYTES,
 };
-pub use columns::PACKED_SINCE;
+pub use columns::{LONG_RUNS_SINCE, PACKED_SINCE, forms_of};
 pub use deliver::{
     DELIVER_HEADER_BYTES, Deliver, DeliverHeader, DeliverWriter, RUN_HEADER_BYTES, Run, RunHeader, Runs, TRUNK,
     TRUNKS_SINCE,
@@ -173,7 +173,16 @@ pub fn decode_at(version: u16, bytes: &[u8]) -> Result<Frame<'_>, WireError> {
     if version < since {
         return Err(WireError::TooNew { kind, version });
     }
-    decode(bytes)
+    let frame = decode(bytes)?;
+    let has_long_run = || match &frame {
+        Frame::Deliver(deliver) => deliver.runs().any(|run| run.stride() > 1),
+        Frame::Replies(replies) => replies.is_long(),
+        _ => false,
+    };
+    if version < LONG_RUNS_SINCE && has_long_run() {
+        return Err(WireError::TooNew { kind, version });
+    }
+    Ok(frame)
 }
 
 /// Decodes one whole frame of any version that this build knows.

@@ -38,7 +38,7 @@ impl<'a> Replies<'a> {
             into.clear();
             return into.extend(self.envelopes());
         };
-        into.resize(block.rows(), Envelope::default());
+        into.resize(block.slots(), Envelope::default());
         block.expand(0, into);
     }
 
@@ -46,6 +46,10 @@ impl<'a> Replies<'a> {
     #[must_use]
     pub fn is_packed(&self) -> bool {
         self.envelopes.block().is_some()
+    }
+
+    pub(super) fn is_long(&self) -> bool {
+        self.envelopes.stride() > 1
     }
 }
 
@@ -60,7 +64,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Replies<'_>, WireError> {
         KIND_REPLIES => None,
         // The length does not bound the count, as envelopes that are all alike take no bytes (C9).
         _ if !(1..=FRAME_REPLIES_MAX).contains(&count) => return Err(bad("count")),
-        _ => Some(Layout::from_bits(u16_at(bytes, 2)).ok_or(bad("layout"))?),
+        _ => Some(Layout::read(u16_at(bytes, 2), &bytes[REPLIES_HEADER_BYTES..]).ok_or(bad("layout"))?),
     };
     let Some((envelopes, [])) = Envelopes::split(&bytes[REPLIES_HEADER_BYTES..], count, layout) else {
         return Err(length);
@@ -80,8 +84,9 @@ pub fn pack_replies(plain: &[u8], packed: &mut Vec<u8>) {
     packed[2..4].copy_from_slice(&layout.bits().to_le_bytes());
 }
 
-/// Writes these replies of a run as a packed frame, by copying their columns.
+/// Writes these slots of a run as a packed frame, by copying their columns. They must be whole replies.
 pub fn write_run(frame: &mut Vec<u8>, session: SessionId, lease_end_ms: u64, run: &Run, rows: Range<usize>) {
+    assert!(run.is_whole(rows.clone()), "C4: a frame has all slots of a row");
     begin(frame, KIND_PACKED_REPLIES, run.layout().bits(), rows.len() as u32);
     frame.extend_from_slice(cast_slice(&[u64::from(session.0), lease_end_ms]));
     frame.extend_from_slice(bytemuck::bytes_of(&run.base));

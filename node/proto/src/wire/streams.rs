@@ -23,7 +23,7 @@ use ringfleet_abi::operation::Failure;
 use ringfleet_abi::{ActorKey, Envelope, Hlc, ShardId};
 use ringfleet_runs::{Block, Layout, Queue};
 
-use super::{PACKED_SINCE, WireError, begin, u16_at, u32_at, u64_at};
+use super::{LONG_RUNS_SINCE, PACKED_SINCE, WireError, begin, forms_of, u16_at, u32_at, u64_at};
 
 /// The first version of the data protocol with these frames, and with long messages, broadcasts, operations and striped links.
 pub const STREAMS_SINCE: u16 = 4;
@@ -142,10 +142,10 @@ pub fn slots(bytes: &[u8]) -> impl ExactSizeIterator<Item = Envelope> {
 }
 
 /// Packs the first messages of these slots into a `Published` frame that has none yet. Returns how many slots it took.
-pub fn pack_published(frame: &mut Vec<u8>, log: &Queue, slots: Range<usize>) -> usize {
+pub fn pack_published(version: u16, frame: &mut Vec<u8>, log: &Queue, slots: Range<usize>) -> usize {
     frame[..2].copy_from_slice(&KIND_PACKED_PUBLISHED.to_le_bytes());
     frame.extend_from_slice(&[0; 4]);
-    let packed = log.pack(slots, frame);
+    let packed = log.pack(slots, frame, forms_of(version));
     frame[HEADER_BYTES..][..4].copy_from_slice(cast_slice(&[packed.count as u16, packed.layout.bits()]));
     packed.count
 }
@@ -164,8 +164,11 @@ pub fn unpack(version: u16, frame: &[u8]) -> Result<Cow<'_, [u8]>, WireError> {
     let length = WireError::Length { kind: "stream", bytes: frame.len() };
     let (shape, body) = frame[HEADER_BYTES..].split_at_checked(4).ok_or(length)?;
     let count = usize::from(u16_at(shape, 0));
-    let layout = Layout::from_bits(u16_at(shape, 2)).filter(|_| count <= PACKED_SLOTS_MAX);
+    let layout = Layout::read(u16_at(shape, 2), body).filter(|_| count <= PACKED_SLOTS_MAX);
     let layout = layout.ok_or(WireError::Field { kind: "stream", field: "layout" })?;
+    if layout.is_long() && version < LONG_RUNS_SINCE {
+        return Err(WireError::TooNew { kind, version });
+    }
     let Some((block, [])) = Block::split(body, layout, count) else { return Err(length) };
     let mut plain = Vec::with_capacity(HEADER_BYTES + count * ENVELOPE_BYTES);
     plain.extend_from_slice(&KIND_PUBLISHED.to_le_bytes());

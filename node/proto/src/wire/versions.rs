@@ -15,7 +15,7 @@
 //! | 5 | packed `Deliver`, `Replies` and `Published` frames, the texts of keys, producers, bulk messages, `RowPart`, and migration in pieces on a bulk lane |
 //! | 6 | a migrating shard takes its clients' unread messages along |
 //! | 7 | trunks: runs that mix the shards of a set, and are acknowledged as a whole |
-//! | 8 | a producer's request `Watermarks`, and the lease of a feed on a volatile or granted set |
+//! | 8 | long runs in packed frames, long messages in trunks, a producer's request `Watermarks`, and the lease of a feed on a volatile or granted set |
 //!
 //! A process's range of versions is a runtime value, [`Versions`]. So an operator can pin a new build to an old version, and one run of the
 //! simulator can mix versions. Each connection negotiates once. All versions have the same sequence numbers, generations and attempts, and

@@ -245,7 +245,13 @@ impl Device {
                 (Destination::Shard(shard), _) if egress.len() % 2 == 1 => Some((Destination::Set(shard.set), 0)),
                 other => Some(other),
             };
-        for stretch in egress.chunk_by(|one, next| destination(one).is_some() == destination(next).is_some()) {
+        let mut rest = egress;
+        while let [first, ..] = rest {
+            let is_other = |slot: &Envelope| {
+                !slot.is_continuation() && destination(slot).is_some() != destination(first).is_some()
+            };
+            let stretch;
+            (stretch, rest) = rest.split_at(rest.iter().position(is_other).unwrap_or(rest.len()));
             match Sorter::default().sort(stretch.iter(), 2, destination) {
                 Some(bundle) => proto.handle_bundle(now, index, bundle),
                 None => proto.handle_egress(now, index, stretch),

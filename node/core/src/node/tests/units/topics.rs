@@ -11,7 +11,7 @@ fn only_earlier_subscribers_read_what_a_deleted_set_has_published() {
     let message = [Envelope::new(from, from, 1, Flags::NONE, &[]).unwrap()];
     let sent_to = |topics: &mut Topics, session| {
         let before = topics.stats().sent;
-        assert!(topics.subscribe((SessionId(session), 0), (LINK, false), tag, true, Some((0, 0))));
+        assert!(topics.subscribe((SessionId(session), 0), (LINK, 4), tag, true, Some((0, 0))));
         topics.advance(0, 1 << 20, &mut Effects::default());
         topics.stats().sent - before
     };
