@@ -167,6 +167,7 @@ def files(args: argparse.Namespace) -> Figures:
             yield against_its_baseline(rows[f"{verb} {extension}"], f"`{verb}`, {name}", baseline)
         peaks = (rows[f"{verb} parquet"][field] / MIB for field in ("peak_bytes", "peak_bytes_at_a_tenth"))
         yield Figure(f"Peak memory of `{verb}`, Parquet", next(peaks), "MiB", "a tenth of the rows", next(peaks))
+    yield from from_python(args, "bench_load.py")
 
 
 def pipelines(args: argparse.Namespace) -> Figures:

@@ -80,6 +80,26 @@ impl Layout {
 }
 
 impl Field {
+    /// A shortcut for the text of a number that Rust reads as it is. `false`: nothing was written, and [`Field::put`] has to decide.
+    #[inline]
+    pub fn put_plain_number(&self, text: &str, punctuation: Punctuation, bytes: &mut [u8]) -> bool {
+        let Kind::Number(scalar) = self.kind else { return false };
+        match scalar {
+            Scalar::F32 | Scalar::F64 if !matches!(punctuation, Punctuation::Plain | Punctuation::Probable) => false,
+            Scalar::F32 => {
+                let value = text.parse::<f32>().ok().filter(|value| value.is_finite());
+                value.map(|value| bytes.copy_from_slice(&value.to_le_bytes())).is_some()
+            }
+            Scalar::F64 => {
+                let value = text.parse::<f64>().ok().filter(|value| value.is_finite());
+                value.map(|value| bytes.copy_from_slice(&value.to_le_bytes())).is_some()
+            }
+            _ => {
+                text.parse().is_ok_and(|it: i64| put_integer(scalar, (it < 0, it.unsigned_abs().into()), bytes).is_ok())
+            }
+        }
+    }
+
     /// Its default stands in for an absent value, and unless the field is optional for a null.
     #[inline]
     pub fn put(&self, cell: &Cell<'_>, punctuation: Punctuation, bytes: &mut [u8]) -> Fit {

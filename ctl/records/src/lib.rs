@@ -44,6 +44,7 @@ mod load;
 pub mod names;
 mod number;
 mod originals;
+mod pieces;
 pub mod read;
 mod record;
 mod rows;

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::error::{Error, ErrorKind, escape_controls};
 use crate::names::{by_numbers, defaulted_in};
+use crate::pieces::Pieces;
 use crate::read::{Options, Reader};
 use crate::{Encoder, Rows};
 
@@ -52,7 +53,9 @@ pub struct Loader {
     reader: Option<Reader>,
     /// The place of that file's next row.
     next: RowPlace,
-    encoder: Encoder,
+    /// Rows of that file which precede the next one of `reader`.
+    pieces: Pieces,
+    encoder: Arc<Encoder>,
     options: Options,
     warnings: Vec<String>,
     /// The absent columns that have been warned of, also by the loaders of [single files](Loader::only).
@@ -84,7 +87,8 @@ impl Loader {
             opened: 0,
             reader: None,
             next: RowPlace::default(),
-            encoder,
+            pieces: Pieces::default(),
+            encoder: Arc::new(encoder),
             options,
             warnings: Vec::new(),
             defaulted: Arc::default(),
@@ -131,6 +135,7 @@ impl Loader {
             opened: 0,
             reader: None,
             next: RowPlace::default(),
+            pieces: Pieces::default(),
             encoder: self.encoder.clone(),
             options: Options { whole_lines, ..self.options.clone() },
             warnings: Vec::new(),
@@ -138,8 +143,16 @@ impl Loader {
         }
     }
 
-    /// Passes over so many rows, valid or not, and returns how many there were.
+    /// The same, with its share of [`Options::threads`] among so many loaders that are read side by side.
+    #[must_use]
+    pub fn one_of(mut self, loaders: usize) -> Self {
+        self.options.threads /= loaders;
+        self
+    }
+
+    /// Passes over so many rows, valid or not, and returns how many there were. With threads, call it before [`Loader::fill`].
     pub fn skip(&mut self, rows: u64) -> Result<u64, Error> {
+        assert!(self.pieces.is_empty(), "rows that are being parsed cannot be skipped");
         let mut skipped = 0;
         while skipped < rows && self.open()? {
             match self.reader.as_mut().map(Reader::advance) {
@@ -156,17 +169,23 @@ impl Loader {
     pub fn fill(&mut self, rows: &mut Rows, rows_max: usize) -> Result<bool, Error> {
         self.open()?;
         let Some(reader) = &mut self.reader else { return Ok(false) };
+        // The rows of pieces lose their originals.
+        let (threads, before) = (if self.encoder.stamped.is_some() { 0 } else { self.options.threads }, rows.len());
         let mut fill = || {
+            if self.pieces.fill((&mut *reader, &self.encoder), threads, rows, rows_max)? {
+                return Ok(true);
+            }
             while reader.advance()? {
                 self.encoder.encode(reader, rows)?;
-                self.next.before += 1;
                 if rows.len() >= rows_max || !reader.is_buffered() {
                     return Ok(true);
                 }
             }
             Ok(false)
         };
-        if fill().map_err(|error| self.locate(error))? {
+        let has_more = fill();
+        self.next.before += (rows.len() - before) as u64;
+        if has_more.map_err(|error| self.locate(error))? {
             return Ok(true);
         }
         self.close();

@@ -1,6 +1,7 @@
 //! Rows to keys and payloads.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
@@ -95,6 +96,23 @@ impl Rows {
         }
     }
 
+    /// Appends several rows as [`Rows::push_from`] does.
+    pub(crate) fn extend_from(&mut self, other: &Self, range: Range<usize>) {
+        // Appends their ends to `own`, which goes on from `len`. Returns the bytes that they span.
+        let shift = |own: &mut Vec<usize>, len: usize, ends: &[usize]| {
+            let [from, to] = [range.start, range.end].map(|at| at.checked_sub(1).map_or(0, |before| ends[before]));
+            own.extend(ends[range.clone()].iter().map(|end| end - from + len));
+            from..to
+        };
+        self.keys.extend_from_slice(&other.keys[range.clone()]);
+        let bytes = shift(&mut self.ends, self.payloads.len(), &other.ends);
+        self.payloads.extend_from_slice(&other.payloads[bytes]);
+        if !other.text_ends.is_empty() {
+            let bytes = shift(&mut self.text_ends, self.texts.len(), &other.text_ends);
+            self.texts.push_str(&other.texts[bytes]);
+        }
+    }
+
     /// The spelling of each row's key. There are none unless keys are texts.
     pub fn texts(&self) -> impl Iterator<Item = &str> {
         let starts = [0].into_iter().chain(self.text_ends.iter().copied());
@@ -138,6 +156,11 @@ impl Rows {
 /// The current row of some table. Columns are numbered as they were asked for.
 pub(crate) trait Row {
     fn cell(&self, column: usize) -> Result<Cell<'_>, Error>;
+
+    /// The text of a cell as it is in the file, in a format that has only text.
+    fn raw(&self, _column: usize) -> Option<&str> {
+        None
+    }
 
     /// The cell of the key, for which it matters whether digits are a number or text.
     fn key_cell(&self, column: usize) -> Result<Cell<'_>, Error> {
@@ -334,6 +357,9 @@ impl Encoder {
         rows.payloads.resize(start + self.layout.bytes(), 0);
         for (at, (field, default)) in self.layout.fields.iter().zip(&self.defaults).enumerate() {
             let bytes = &mut rows.payloads[start..][field.range()];
+            if row.raw(at + 1).is_some_and(|text| field.put_plain_number(text, punctuation, bytes)) {
+                continue;
+            }
             let put = row.cell(at + 1).and_then(|cell| {
                 let is_missing = || match (field.kind.required(), &cell) {
                     (Kind::Text { .. }, Cell::Text(text)) => text.is_empty(),

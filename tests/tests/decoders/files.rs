@@ -6,7 +6,7 @@ use ringfleet_proto::control::{FieldReport, Scalar, Shape, TypeReport};
 use ringfleet_records::read::{Input, Options, Reader};
 use ringfleet_records::whole::{Consent, Packer, Unpacker};
 use ringfleet_records::write::{self, Writer};
-use ringfleet_records::{Encoder, Error, Format, JsonEncoder, KeyForm, Keys, Layout, Rows};
+use ringfleet_records::{Encoder, Error, Format, JsonEncoder, KeyForm, Keys, Layout, Loader, Rows};
 
 use crate::{feed, fuzz};
 
@@ -64,6 +64,30 @@ fn rows_of_text_files() {
         rows.iter().for_each(|(key, bytes)| writer.push(key, bytes).unwrap());
         writer.finish().unwrap();
         assert!(read(std::fs::read(path).unwrap(), &Options::default()).iter().eq(rows.iter()));
+    });
+}
+
+/// A file that is cut into pieces must be read as it is from front to back.
+#[test]
+fn pieces_of_text_files() {
+    let seeds = [
+        "key,x,name,at_ms\n1,,a,1\n2,,b,-2\r\nk,,5\",3\n\n4,\"[1,2]\",\"\"\"\n\",4\r5,, c ,5\n6,,d,6\nkey,x,name,at_ms\n7,,e,7\n8,,f,8\n",
+        &"{\"key\":1,\"at_ms\":2,\"name\":\"\"}\r\n".repeat(6),
+    ];
+    let (seeds, file) = (seeds.map(|seed| seed.as_bytes().to_vec()), tempfile::NamedTempFile::new().unwrap());
+    let paths = [file.path().to_owned()];
+    let load = |options| {
+        let mut encoder = Encoder::new(&layout(), "key", &Keys::new(KeyForm::Auto, "t")).unwrap();
+        encoder.set_default("x", "[0,0]").unwrap();
+        let (mut loader, mut rows) = (Loader::new(&paths, encoder, options).unwrap(), Rows::new());
+        let end = std::iter::repeat_with(|| loader.fill(&mut rows, 1)).find(|more| *more != Ok(true));
+        (Vec::from_iter(rows.iter().map(|(key, bytes)| (key, bytes.to_vec()))), end, loader.take_warnings().len())
+    };
+    fuzz!(|plan| {
+        let bytes = feed(&seeds, plan);
+        std::fs::write(&paths[0], &bytes).unwrap();
+        let in_pieces = Options { threads: 2, piece_bytes: 12 + bytes.len() % 37, ..Options::default() };
+        assert_eq!(load(in_pieces), load(Options::default()));
     });
 }
 

@@ -163,6 +163,12 @@ impl Cursor {
         has_more
     }
 
+    /// How many rows follow the current one.
+    #[cfg(feature = "parquet")]
+    pub fn rows_left(&self) -> usize {
+        self.rows - self.passed
+    }
+
     /// A whole column, if it has a plain number in every row.
     pub(super) fn numbers(&self, column: usize) -> Option<Numbers<'_>> {
         self.numbers_or_nulls(column).filter(|_| self.nulls(column).is_none())

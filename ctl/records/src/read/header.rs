@@ -50,18 +50,18 @@ impl Candidate {
     }
 
     /// Whether one of the next `lines_max` lines is a better header. A title may name all the columns that have no default.
-    fn is_outdone(&self, lines: &mut Lines, lines_max: usize, wanted: &[Column]) -> Result<bool, Error> {
+    fn is_outdone(&self, lines: &mut Lines, lines_max: usize, wanted: &[Column]) -> bool {
         if self.found == wanted.iter().filter(|column| column.is_read()).count() {
-            return Ok(false);
+            return false;
         }
-        let ahead = lines.peek()?;
+        let ahead = lines.peek();
         let following = ahead.split(|byte| matches!(byte, b'\r' | b'\n')).filter(|it| !it.trim_ascii().is_empty());
-        Ok(following.take(lines_max).enumerate().any(|(distance, line)| {
+        following.take(lines_max).enumerate().any(|(distance, line)| {
             let later = Self::of(line, wanted);
             // Further down, a line with the same columns is the header of a concatenated file.
             (later.found > self.found || later.found == self.found && distance == 0)
                 && is_plausible(&names::bind(&later.names, wanted))
-        }))
+        })
     }
 }
 
@@ -92,7 +92,7 @@ impl Header {
             let candidate = Candidate::of(&line, wanted);
             let bound = names::bind(&candidate.names, wanted);
             let is_plausible = is_plausible(&bound);
-            if is_plausible && candidate.is_outdone(lines, TITLE_LINES_MAX + 1 - titles, wanted)? {
+            if is_plausible && candidate.is_outdone(lines, TITLE_LINES_MAX + 1 - titles, wanted) {
                 outdone.get_or_insert((place, titles));
                 continue;
             }

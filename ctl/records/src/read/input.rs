@@ -11,6 +11,7 @@ use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 
 use super::Options;
+use super::buffer::Buffer;
 use super::lines::Lines;
 use super::whole_lines::WholeLines;
 use crate::Format;
@@ -143,7 +144,7 @@ impl Input {
                 _ => false,
             },
         };
-        let lines = Lines::new(text, options.row_bytes_max);
+        let lines = Lines::new(Buffer::new(Box::new(text)), options.row_bytes_max);
         Ok(if is_json { Content::JsonLines(lines) } else { Content::Csv(lines) })
     }
 }
@@ -155,6 +156,10 @@ impl std::fmt::Debug for Input {
 }
 
 impl Progress {
+    pub fn is_of_regular_file(&self) -> bool {
+        self.total_bytes.is_some()
+    }
+
     pub fn fraction(&self) -> Option<f64> {
         let total = self.total_bytes.filter(|total| *total > 0)?;
         Some((self.read_bytes.load(Ordering::Relaxed) as f64 / total as f64).min(1.0))

@@ -31,12 +31,20 @@ pub(super) struct JsonLines {
     /// The positions of the columns with a default that no row has had so far.
     unseen: Vec<usize>,
     warnings: Vec<String>,
+    /// Whether its end is not that of the file.
+    is_piece: bool,
 }
 
 impl JsonLines {
     pub fn open(lines: Lines, columns: &[Column]) -> Result<Self, Error> {
+        let mut table = Self::new(lines, columns);
+        table.look_ahead()?;
+        Ok(table)
+    }
+
+    fn new(lines: Lines, columns: &[Column]) -> Self {
         let has_default = |at: &usize| matches!(columns[*at].need, Need::Named | Need::Defaulted);
-        let mut table = Self {
+        Self {
             lines,
             line: String::new(),
             spare: Vec::new(),
@@ -48,9 +56,8 @@ impl JsonLines {
             ahead: VecDeque::new(),
             unseen: (0..columns.len()).filter(has_default).collect(),
             warnings: Vec::new(),
-        };
-        table.look_ahead()?;
-        Ok(table)
+            is_piece: false,
+        }
     }
 
     /// There is no header, and any row may lack a column that has a default. So one that the user has named, or that seems
@@ -214,7 +221,9 @@ impl Table for JsonLines {
             let has_line = self.lines.read(&mut self.spare);
             self.number = self.lines.number;
             if !has_line? {
-                self.warn_of_unseen();
+                if !self.is_piece {
+                    self.warn_of_unseen();
+                }
                 return Ok(false);
             }
         }
@@ -268,6 +277,23 @@ impl Table for JsonLines {
     }
 
     fn is_buffered(&self) -> bool {
-        !self.ahead.is_empty() || memchr::memchr2(b'\n', b'\r', self.lines.text.buffer().trim_ascii_start()).is_some()
+        !self.ahead.is_empty() || memchr::memchr2(b'\n', b'\r', self.lines.text.unread().trim_ascii_start()).is_some()
+    }
+
+    fn cut(&mut self, bytes: usize) -> Option<Box<dyn Table>> {
+        // The warning of unseen columns lists the members of a row, so this table must have read one.
+        if !self.ahead.is_empty() || self.line.is_empty() {
+            return None;
+        }
+        let lines = self.lines.cut(bytes)?;
+        Some(Box::new(Self { unseen: self.unseen.clone(), is_piece: true, ..Self::new(lines, &self.columns) }))
+    }
+
+    fn rejoin(&mut self, piece: &mut dyn Table) {
+        self.unseen.retain(|at| piece.unseen().contains(at));
+    }
+
+    fn unseen(&self) -> &[usize] {
+        &self.unseen
     }
 }

@@ -1,7 +1,8 @@
 //! Lines of bounded length that end in LF, CRLF or CR.
 
-use std::io::{BufRead, BufReader, Cursor, Read};
+use std::io::BufRead;
 
+use super::buffer::Buffer;
 use crate::error::{Error, ErrorKind};
 
 /// Concatenated files have a byte-order mark at each start.
@@ -27,6 +28,16 @@ impl LineCount {
         }
     }
 
+    /// As [`LineCount::add`], but faster for many lines.
+    pub fn add_many(&mut self, bytes: &[u8]) {
+        let (first, rest) = bytes.split_at(bytes.len().min(1));
+        self.add(first);
+        if self.is_after_cr || memchr::memchr(b'\r', rest).is_some() {
+            return self.add(rest);
+        }
+        self.ended += memchr::memchr_iter(b'\n', rest).count() as u64;
+    }
+
     /// Passes over text that has no line end.
     pub fn skip_text(&mut self) {
         self.is_after_cr = false;
@@ -34,7 +45,7 @@ impl LineCount {
 }
 
 pub(super) struct Lines {
-    pub text: BufReader<Box<dyn Read + Send>>,
+    pub text: Buffer,
     pub count: LineCount,
     pub bytes_max: usize,
     /// The number of the line that was read last.
@@ -42,25 +53,25 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    pub fn new(text: BufReader<Box<dyn Read + Send>>, bytes_max: usize) -> Self {
+    pub fn new(text: Buffer, bytes_max: usize) -> Self {
         Self { text, count: LineCount::default(), bytes_max, number: 0 }
     }
 
     /// The text that has arrived after the current line, without consuming it. It waits for one line that is not blank.
-    pub fn peek(&mut self) -> Result<Vec<u8>, Error> {
+    pub fn peek(&mut self) -> &[u8] {
         let has_line = |text: &[u8]| memchr::memchr2(b'\n', b'\r', text.trim_ascii_start()).is_some();
-        if has_line(self.text.buffer()) {
-            return Ok(self.text.buffer().to_vec());
-        }
-        let mut ahead = Vec::new();
-        while !has_line(&ahead) && ahead.len() < PEEK_BYTES_MAX && !self.text.fill_buf()?.is_empty() {
-            ahead.extend_from_slice(self.text.buffer());
-            self.text.consume(self.text.buffer().len());
-        }
-        let capacity = self.text.capacity();
-        let rest = std::mem::replace(&mut self.text, BufReader::with_capacity(0, Box::new(std::io::empty())));
-        self.text = BufReader::with_capacity(capacity, Box::new(Cursor::new(ahead.clone()).chain(rest.into_inner())));
-        Ok(ahead)
+        self.text.read_until_enough(|text| text.len() >= PEEK_BYTES_MAX || has_line(text));
+        self.text.unread()
+    }
+
+    /// Takes out the whole lines among the next `bytes`, if there are so many.
+    pub fn cut(&mut self, bytes: usize) -> Option<Self> {
+        let ahead = self.text.ahead(bytes)?;
+        let piece = ahead[..=memchr::memrchr2(b'\n', b'\r', ahead)?].to_vec();
+        let count = self.count;
+        self.count.add_many(&piece);
+        self.text.consume(piece.len());
+        Some(Self { count, ..Self::new(Buffer::of(piece), self.bytes_max) })
     }
 
     /// Reads the next line that is not blank, without its end; `false` if there is none.

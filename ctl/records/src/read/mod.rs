@@ -5,6 +5,7 @@
 
 #[cfg(feature = "avro")]
 mod avro;
+mod buffer;
 mod csv;
 mod header;
 mod input;
@@ -30,7 +31,7 @@ use crate::amount::{Amount, Parts};
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
 use crate::number::Punctuation;
-use crate::rows::Row;
+use crate::rows::{Encoder, Row, Rows};
 pub use crate::time::Moment;
 use crate::{Format, names, time};
 
@@ -135,6 +136,10 @@ pub struct Options {
     pub whole_lines: bool,
     /// The longest line or CSV row.
     pub row_bytes_max: usize,
+    /// How many pieces of a regular file a [`Loader`](crate::Loader) parses at once, each on a thread. With 0, it starts none.
+    pub threads: usize,
+    /// About how much text a piece has.
+    pub piece_bytes: usize,
 }
 
 impl Default for Options {
@@ -149,6 +154,8 @@ impl Default for Options {
             positional: false,
             whole_lines: false,
             row_bytes_max: 16 << 20,
+            threads: 0,
+            piece_bytes: 256 << 10,
         }
     }
 }
@@ -210,6 +217,22 @@ trait Table: Row + Send {
     fn fraction(&self) -> Option<f64> {
         None
     }
+
+    /// Takes out some of the next rows, if many are left, as a table for another thread. This one goes on behind them.
+    fn cut(&mut self, _bytes: usize) -> Option<Box<dyn Table>> {
+        None
+    }
+
+    /// Takes note of what a piece that was cut from this table has found so far.
+    fn rejoin(&mut self, _piece: &mut dyn Table) {}
+
+    /// The positions of the columns with a default that are still looked for in each row.
+    fn unseen(&self) -> &[usize] {
+        &[]
+    }
+
+    /// Encodes as many of a piece's next rows as it has a faster way for, or until `rows` has `bytes_max`.
+    fn encode_plain_lines(&mut self, _encoder: &Encoder, _rows: &mut Rows, _bytes_max: usize) {}
 }
 
 /// A cursor over the rows of a file.
@@ -217,6 +240,7 @@ pub struct Reader {
     table: Box<dyn Table>,
     columns: Vec<Column>,
     decimal_mark: Option<char>,
+    piece_bytes: usize,
     progress: Progress,
     /// See [`Partition::listed`].
     folder_columns: String,
@@ -238,6 +262,7 @@ impl Reader {
             table,
             columns: columns.to_vec(),
             decimal_mark: options.decimal_mark,
+            piece_bytes: options.piece_bytes,
             progress,
             folder_columns: String::new(),
         })
@@ -422,6 +447,24 @@ impl Reader {
                 format!("{} is not a date or time like `{}`", cell.shown(), format.unwrap_or("2026-03-14 09:15"));
             self.locate(column, Error::new(ErrorKind::Value, text))
         })
+    }
+
+    /// See [`Table::cut`]. A pipe is not cut, because its rows would wait until a whole piece has arrived.
+    pub(crate) fn cut(&mut self) -> Option<Self> {
+        if !self.progress.is_of_regular_file() {
+            return None;
+        }
+        let table = self.table.cut(self.piece_bytes)?;
+        let (columns, progress) = (self.columns.clone(), Progress::default());
+        Some(Self { table, columns, progress, folder_columns: String::new(), ..*self })
+    }
+
+    pub(crate) fn rejoin(&mut self, piece: &mut Self) {
+        self.table.rejoin(&mut *piece.table);
+    }
+
+    pub(crate) fn encode_plain_lines(&mut self, encoder: &Encoder, rows: &mut Rows, bytes_max: usize) {
+        self.table.encode_plain_lines(encoder, rows, bytes_max);
     }
 
     pub(crate) fn row(&self) -> &(dyn Row + '_) {

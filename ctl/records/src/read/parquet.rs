@@ -23,16 +23,35 @@ use crate::rows::Row;
 const BATCH_ROWS: usize = 8192;
 
 pub(super) struct Parquet {
-    batches: ParquetRecordBatchReader,
-    /// The same batches with INT96 times in milliseconds, if there are such times. In nanoseconds they wrap beyond the years
-    /// 1677 to 2262, and only both together give every time exactly. Intervals are their months here, which `batches` drops.
-    coarse: Option<ParquetRecordBatchReader>,
+    /// `None` in a piece, which has only the rows of `cursor`.
+    batches: Option<Batches>,
+    /// Why the batch after `cursor` cannot be read, if that is known already.
+    failure: Option<Error>,
     names: Vec<String>,
-    binding: Binding,
     cursor: Cursor,
     row: u64,
+    /// The number of the last row.
     rows: u64,
     warnings: Vec<String>,
+}
+
+struct Batches {
+    exact: ParquetRecordBatchReader,
+    /// The same batches with INT96 times in milliseconds, if there are such times. In nanoseconds they wrap beyond the years
+    /// 1677 to 2262, and only both together give every time exactly. Intervals are their months here, which `exact` drops.
+    coarse: Option<ParquetRecordBatchReader>,
+    binding: Binding,
+}
+
+impl Batches {
+    fn next(&mut self) -> Result<Option<Cursor>, Error> {
+        let Some(batch) = self.exact.next() else { return Ok(None) };
+        let mut cursor = self.binding.cursor(&batch.map_err(corrupt)?)?;
+        if let Some(coarse) = self.coarse.as_mut().and_then(Iterator::next) {
+            cursor.unwrap_times(&self.binding.cursor(&coarse.map_err(corrupt)?)?);
+        }
+        Ok(Some(cursor))
+    }
 }
 
 fn corrupt(error: impl std::fmt::Display) -> Error {
@@ -62,10 +81,9 @@ impl Parquet {
         let notes = metadata.metadata().file_metadata().key_value_metadata();
         binding.has_unsigned_intervals = !notes.into_iter().flatten().any(|note| note.key == "ARROW:schema");
         Ok(Self {
-            batches,
-            coarse,
+            batches: Some(Batches { exact: batches, coarse, binding }),
+            failure: None,
             names: metadata.schema().fields().iter().map(|field| field.name().clone()).collect(),
-            binding,
             cursor: Cursor::default(),
             row: 0,
             rows: u64::try_from(metadata.metadata().file_metadata().num_rows()).unwrap_or(0),
@@ -162,14 +180,12 @@ impl Table for Parquet {
     fn advance(&mut self) -> Result<bool, Error> {
         self.row += 1;
         while !self.cursor.advance() {
-            let Some(batch) = self.batches.next() else {
+            self.failure.take().map_or(Ok(()), Err)?;
+            let Some(cursor) = self.batches.as_mut().map_or(Ok(None), Batches::next)? else {
                 let missing = || corrupt(format_args!("the data ends, but its footer counts {} rows", self.rows));
                 return if self.row > self.rows { Ok(false) } else { Err(missing()) };
             };
-            self.cursor = self.binding.cursor(&batch.map_err(corrupt)?)?;
-            if let Some(coarse) = self.coarse.as_mut().and_then(Iterator::next) {
-                self.cursor.unwrap_times(&self.binding.cursor(&coarse.map_err(corrupt)?)?);
-            }
+            self.cursor = cursor;
         }
         Ok(true)
     }
@@ -196,5 +212,17 @@ impl Table for Parquet {
 
     fn fraction(&self) -> Option<f64> {
         Some((self.row as f64 / self.rows.max(1) as f64).min(1.0))
+    }
+
+    /// The rest of a batch. This thread decodes it, and the piece's thread converts its values.
+    fn cut(&mut self, _bytes: usize) -> Option<Box<dyn Table>> {
+        if self.cursor.rows_left() == 0 {
+            let next = self.batches.as_mut().filter(|_| self.failure.is_none())?.next();
+            self.cursor = next.map_err(|error| self.failure = Some(error)).ok()??;
+        }
+        let (cursor, row) = (std::mem::take(&mut self.cursor), self.row);
+        self.row += cursor.rows_left() as u64;
+        let (names, warnings) = (self.names.clone(), Vec::new());
+        Some(Box::new(Self { batches: None, failure: None, names, cursor, row, rows: self.row, warnings }))
     }
 }

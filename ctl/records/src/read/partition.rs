@@ -15,6 +15,7 @@ use crate::rows::Row;
 const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
 
 /// For each wanted column, its value in the folders of a file; and the names of all their columns.
+#[derive(Clone)]
 pub(super) struct Partition(Vec<Option<Cell<'static>>>, Vec<String>);
 
 impl Partition {
@@ -111,5 +112,18 @@ impl Table for Partitioned {
 
     fn fraction(&self) -> Option<f64> {
         self.1.fraction()
+    }
+
+    fn cut(&mut self, bytes: usize) -> Option<Box<dyn Table>> {
+        let piece = self.1.cut(bytes)?;
+        Some(Box::new(Self(self.0.clone(), piece)))
+    }
+
+    fn rejoin(&mut self, piece: &mut dyn Table) {
+        self.1.rejoin(piece);
+    }
+
+    fn unseen(&self) -> &[usize] {
+        self.1.unseen()
     }
 }

@@ -7,6 +7,7 @@ mod keys;
 mod loading;
 #[cfg(feature = "parquet")]
 mod parquet_files;
+mod pieces;
 mod round_trip;
 
 use std::io::{Cursor, Write};

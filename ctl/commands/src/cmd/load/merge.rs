@@ -92,7 +92,7 @@ impl Lane {
 
     /// The time of a file's first row that is on time, as far as the least read-ahead can tell. An error comes again when the file is read.
     fn begins_ms(loader: Loader, Order { field, rule, row_bytes }: Order) -> u64 {
-        let mut lane = Self::new(loader, Pacer::new(rule, 1).holding(row_bytes, usize::MAX));
+        let mut lane = Self::new(loader.one_of(usize::MAX), Pacer::new(rule, 1).holding(row_bytes, usize::MAX));
         while let Some((due_ms, _)) = lane.due(field) {
             if lane.runs.pop_front().is_some_and(|run| run.is_on_time) {
                 return due_ms;
@@ -155,7 +155,7 @@ impl Merge {
         let Order { rule, row_bytes, .. } = self.order;
         let watermark_ms = rule.watermark_of(begins_ms.min(END_MS - 1));
         let pacer = Pacer::new(rule, 1).holding(row_bytes, self.files.len()).resuming((watermark_ms, watermark_ms), 0);
-        Ok(Lane::new(all.only(file), pacer))
+        Ok(Lane::new(all.only(file).one_of(self.files.len()), pacer))
     }
 
     /// As [`Loader::fill`].

@@ -1,4 +1,4 @@
-//! The thread that turns files into batches of messages.
+//! The thread that turns files into batches of messages, with the help of one for each core.
 
 use std::path::PathBuf;
 
@@ -17,6 +17,8 @@ use crate::files::{DecimalMark, count};
 use crate::out;
 
 const BATCH_ROWS: usize = 4096;
+/// Threads that parse. One reads the file and one sends the rows, and those would not keep more of them busy.
+const THREADS_MAX: usize = 32;
 /// Batches that wait to be sent. At the bound the parser waits.
 const QUEUED_BATCHES_MAX: usize = 4;
 /// A producer's load stores one checksum for all that wait, so more of them may while they are small.
@@ -114,6 +116,7 @@ impl Source {
             verbatim: args.verbatim,
             no_quotes: args.no_quotes,
             whole_lines: args.whole_lines,
+            threads: std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX),
             ..Options::default()
         };
         let noted_batches = (NOTED_BYTES_MAX / BATCH_ROWS / layout.bytes().max(1)).min(NOTED_BATCHES_MAX);
