@@ -26,6 +26,7 @@ from .._layouts import (
     library,
     record_type,
 )
+from .._rolling import RESULTS
 from .._sources import Source
 from .ir import Block, Const, LibraryFunction, Local, LocalId, MessageId, ResourceTag, Stmt, const
 
@@ -36,10 +37,15 @@ def _template(ty: SummaryType) -> str:
     return name
 
 
+def _struct(program: Any, ty: int) -> Any:
+    """Returns the name and the fields of a struct, or an empty dict for any other type."""
+    described = program["types"][ty]
+    return described.get("Struct", {}) if isinstance(described, dict) else {}
+
+
 def _first_field(program: Any, ty: int) -> str | None:
     """Returns the name of a struct's first field, which for a summary is the summary's name, or None."""
-    described = program["types"][ty]
-    fields = described.get("Struct", {}).get("fields") if isinstance(described, dict) else None
+    fields = _struct(program, ty).get("fields")
     return fields[0]["name"] if fields else None
 
 
@@ -229,6 +235,8 @@ class Program:
         if key in ("ty", "gives", "element", "Tuple", "Option"):
             if summary and _first_field(program, it) == _template(summary):
                 return self.type_id(summary)
+            if result := RESULTS.get(_struct(program, it).get("name")):
+                return self.type_id(record_type(result))
             return self._intern(self.types, self._relocated(program["types"][it], "", summary))
         if key == "Const":
             constant = self._relocated(program["consts"][it], "", summary)
