@@ -12,6 +12,7 @@ use ringfleet_proto::control::spans::SpanCall;
 use ringfleet_proto::control::tenants::{PageCall, Scope, local_name, tenant_of};
 use ringfleet_proto::control::topics::{ReadCall, ReadReply, TopicObject};
 use ringfleet_proto::control::{Supplement, Verb, allowed};
+use ringfleet_runs::Forms;
 use ringfleet_store::{Store, StoreError};
 use tokio::sync::{Semaphore, watch};
 
@@ -120,18 +121,23 @@ impl TopicReads {
         }
     }
 
-    async fn read(&self, store: &Store, ReadCall { home, object }: ReadCall) -> Result<Vec<u8>, StoreError> {
+    async fn read(&self, store: &Store, ReadCall { home, object, is_packed }: ReadCall) -> Result<Vec<u8>, StoreError> {
         let (mut publishers, messages) = match object {
             TopicObject::Page(page) => return Ok(ReadReply::Page(store.read_topic_page(&home, page).await?).encode()),
             TopicObject::Segment(segment) => store.read_topic_segment(&home, segment).await?,
         };
         publishers.iter_mut().for_each(|publisher| publisher.name = local_name(&publisher.name).to_owned());
-        let expand = move || {
+        let encode = move || {
+            if is_packed {
+                let mut reply = ReadReply::PackedSegment(publishers, messages.len() as u32).encode();
+                messages.write_blocks(Forms::Long, &mut reply);
+                return reply;
+            }
             let mut reply = ReadReply::Segment(publishers).encode();
             reply.reserve(messages.len() * ENVELOPE_BYTES);
             messages.iter().for_each(|slot| reply.extend_from_slice(bytemuck::bytes_of(&slot)));
             reply
         };
-        Ok(self.env.run_blocking(expand).await)
+        Ok(self.env.run_blocking(encode).await)
     }
 }

@@ -300,6 +300,9 @@ wire! {
         pub moving_cut: Option<u64>,
         /// Whether journal segments may have format 2. Once true, it stays so.
         pub packed_journal: bool,
+        /// Whether the segments of its journal and topics may have format 3. Once true, it stays so.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub long_runs: bool,
     }
 }
 

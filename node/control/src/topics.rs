@@ -18,6 +18,8 @@ pub const RETENTION_MS_DEFAULT: u64 = 7 * 24 * 3_600_000;
 pub const RETENTION_BYTES_DEFAULT: u64 = 10 << 30;
 /// The entries of one page. Part of the stored format.
 pub const PAGE_ENTRIES: u64 = 64;
+/// No node writes a segment of more slots, and a reader allocates no more.
+pub const SEGMENT_SLOTS_MAX: usize = 1 << 18;
 
 wire! {
     /// A durable topic as it is declared.
@@ -416,6 +418,9 @@ wire! {
         pub home: Home,
         /// What to read.
         pub object: TopicObject,
+        /// Whether the caller takes [`ReadReply::PackedSegment`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub is_packed: bool,
     }
 }
 
@@ -447,6 +452,8 @@ wire! {
         Damaged(String),
         /// Another node or a later call may succeed.
         Failed(String),
+        /// The publishers of the segment, and its slots. They follow as a list of blocks, which may be long runs.
+        PackedSegment(Vec<Publisher>, u32),
     }
 }
 

@@ -180,6 +180,12 @@ impl Queue {
         self.may_have_long || self.front < self.long_until
     }
 
+    /// Whether one of its messages has several slots.
+    #[must_use]
+    pub fn has_long(&self) -> bool {
+        self.continuations(0..self.len()) > 0
+    }
+
     /// How many slots of its message follow the one at `index`.
     #[inline]
     #[must_use]
@@ -217,7 +223,7 @@ impl Queue {
         self.runs().map(Run::messages).sum::<usize>() + self.plain.iter().filter(|slot| !slot.is_continuation()).count()
     }
 
-    /// How many of these slots are not the first of their message. They must not begin inside a plain message.
+    /// How many of these slots are not the first of their message.
     #[must_use]
     pub fn continuations(&self, range: Range<usize>) -> usize {
         if !self.may_have_long() {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use ringfleet_abi::backoff::Backoff;
 use ringfleet_proto::control::Failure;
 use ringfleet_proto::control::durability::{CheckpointRef, GroupEvent, GroupProgress};
+use ringfleet_runs::Forms;
 use ringfleet_store::{Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -20,6 +21,8 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 /// A request that succeeds on a retry within this time is only counted. S3 fails some in normal operation.
 const PROBLEM_AFTER: Duration = Duration::from_secs(1);
 const REPORT_RETRY: Duration = Duration::from_millis(100);
+/// How long a write waits for the coordinator to say which format it may have.
+const FORMAT_WAIT: Duration = Duration::from_millis(100);
 
 /// Where a problem arose. Operators are shown the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +52,31 @@ pub(super) struct Context {
     pub outbox: super::published::Outbox,
     is_store_checked: AtomicBool,
     problems: watch::Sender<BTreeMap<Source, String>>,
+}
+
+/// What a writer of segments has heard of the formats that every reader of its group takes.
+#[derive(Default)]
+pub(super) struct Formats {
+    /// `None` while journal segments are not packed.
+    pub forms: Option<Forms>,
+    /// The checkpoint after which it has last asked. The answer changes only when another commits.
+    asked_after: Option<u64>,
+}
+
+impl Formats {
+    /// Asks the coordinator if a newer format may be allowed by now. Without an answer the known one is always right.
+    pub(super) async fn refresh(&mut self, context: &Context) {
+        let committed = context.committed.load(Ordering::Relaxed);
+        if self.forms == Some(Forms::Long) || self.asked_after.replace(committed) == Some(committed) {
+            return;
+        }
+        let progress = context.common.env.timeout(FORMAT_WAIT, context.ask(GroupEvent::Poll)).await.ok().flatten();
+        match progress.and_then(|progress| progress.details).filter(|details| details.prefix == context.prefix) {
+            Some(details) if details.long_runs => self.forms = Some(Forms::Long),
+            Some(details) if details.packed_journal => self.forms = Some(Forms::Short),
+            _ => {}
+        }
+    }
 }
 
 /// Sends one report. `None` if this incarnation has ended.

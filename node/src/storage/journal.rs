@@ -2,21 +2,18 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ringfleet_proto::control::durability::{GroupEvent, StreamRef};
+use ringfleet_proto::control::durability::StreamRef;
 use ringfleet_proto::durable::JournalRecord;
 use ringfleet_store::{JournalWriter, StoreError};
 use tokio::sync::mpsc;
 
 use super::Outcome;
-use super::context::{Attempts, Context, Source};
+use super::context::{Attempts, Context, Formats, Source};
 
 /// A write that takes longer is shown as a problem while it goes on.
 const SLOW: Duration = Duration::from_secs(2);
-/// How long a write waits for the coordinator to say which format it may have.
-const FORMAT_WAIT: Duration = Duration::from_millis(100);
 
 pub(super) async fn write(
     context: Arc<Context>,
@@ -26,13 +23,11 @@ pub(super) async fn write(
     let attempts = Attempts::new(&context, Source::Journal);
     noting_slowness(&context, context.check_store(&stream.prefix, attempts)).await;
     let mut writer = context.common.store.journal(&stream);
-    let (mut is_packed, mut asked_at) = (false, None);
+    let mut formats = Formats::default();
     while let Some(records) = segments.recv().await {
-        // The answer changes only when a checkpoint commits.
-        let committed = context.committed.load(Ordering::Relaxed);
-        if !is_packed && asked_at.replace(committed) != Some(committed) && may_pack(&context).await {
-            is_packed = true;
-            writer.pack();
+        if formats.forms.is_none() || records.iter().any(|record| record.envelopes.may_have_long()) {
+            formats.refresh(&context).await;
+            formats.forms.into_iter().for_each(|forms| writer.pack(forms));
         }
         let began = context.common.env.now();
         let is_sealed = !append(&context, &mut writer, &records).await;
@@ -51,12 +46,6 @@ pub(super) async fn write(
         drop(records);
         context.finish(Outcome::Appended { stream: stream.clone(), bytes: (!is_sealed).then(|| writer.last_bytes()) });
     }
-}
-
-/// Whether every node that may recover the group reads packed segments. Without an answer the plain format is always right.
-async fn may_pack(context: &Context) -> bool {
-    let progress = context.common.env.timeout(FORMAT_WAIT, context.ask(GroupEvent::Poll)).await.ok().flatten();
-    progress.and_then(|progress| progress.details).is_some_and(|it| it.prefix == context.prefix && it.packed_journal)
 }
 
 async fn noting_slowness<T>(context: &Context, operation: impl Future<Output = T>) -> T {

@@ -1,7 +1,7 @@
 //! Stores the segments of a group's durable topics and reports them, in order.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -11,11 +11,12 @@ use ringfleet_proto::control::document::skipped_topic;
 use ringfleet_proto::control::durability::{CheckpointManifest, GroupEvent};
 use ringfleet_proto::control::topics::{Entry, Folder, Publisher, Segment};
 use ringfleet_proto::dictionary::texts;
+use ringfleet_runs::Forms;
 use ringfleet_store::{Store, StoreError, TopicSegment};
 use tokio::sync::watch;
 
 use super::Outcome;
-use super::context::{Attempts, Context, Source};
+use super::context::{Attempts, Context, Formats, Source};
 use crate::packages::Catalog;
 
 /// What describes a type's messages in a topic, with those that only its previous version has published.
@@ -49,6 +50,8 @@ pub(super) struct Unreported {
     sealed: Sealed,
     /// The names of its publishers' sets and of their actor types, by id.
     names: BTreeMap<u16, (String, String)>,
+    /// Fixed before its first write, so that each attempt stores the same bytes.
+    forms: OnceLock<Forms>,
 }
 
 /// Oldest first. The protocol bounds it.
@@ -60,6 +63,7 @@ impl Unreported {
         Arc::new(Self {
             names: sets.map(|set| (set.set, (set.name.clone(), set.actor_type.clone()))).collect(),
             sealed,
+            forms: OnceLock::new(),
         })
     }
 
@@ -73,7 +77,12 @@ impl Unreported {
                 schema: names.and_then(|names| schema(types, names, self.sealed.folder.tag)),
             }
         });
-        TopicSegment::new(self.sealed.id, publishers.collect(), &self.sealed.messages)
+        TopicSegment::new(
+            self.sealed.id,
+            publishers.collect(),
+            &self.sealed.messages,
+            *self.forms.get_or_init(|| Forms::Short),
+        )
     }
 }
 
@@ -104,7 +113,7 @@ async fn store_one(context: &Context, store: &Store, it: Arc<Unreported>) -> Res
 
 /// Runs for as long as the group exists.
 pub(super) async fn run(context: Arc<Context>) {
-    let mut outbox = context.outbox.subscribe();
+    let (mut outbox, mut formats) = (context.outbox.subscribe(), Formats::default());
     let store = context.retrying(&context.common.store, Source::Topics, RETRY_FOR);
     while outbox.wait_for(|outbox| !outbox.is_empty()).await.is_ok() {
         context.check_store(&context.prefix, Attempts::new(&context, Source::Topics)).await;
@@ -112,6 +121,10 @@ pub(super) async fn run(context: Arc<Context>) {
         let through = loop {
             // A rollback empties the outbox.
             let list: Vec<_> = context.outbox.borrow().iter().take(BATCH_MAX).cloned().collect();
+            if list.iter().any(|it| it.sealed.messages.may_have_long()) {
+                formats.refresh(&context).await;
+                list.iter().for_each(|it| _ = it.forms.set(formats.forms.unwrap_or(Forms::Short)));
+            }
             match store_batch(&context, &store, &list, None).await {
                 Ok(count) => break list[..count].last().map_or(0, |last| last.sealed.id.number),
                 Err(error) => attempts.failed(&error).await,

@@ -8,6 +8,7 @@ use ringfleet_abi::{SetId, ShardId, ShardIndex};
 use ringfleet_proto::control::durability::{CheckpointManifest, StreamRef};
 use ringfleet_proto::dictionary::is_list;
 use ringfleet_proto::durable::JournalRecord;
+use ringfleet_runs::Forms;
 use serde::{Deserialize, Serialize};
 
 use crate::frame::{self, Header};
@@ -33,13 +34,13 @@ struct Segment {
 
 impl Header for Segment {
     const KIND: [u8; 4] = *b"RFJS";
-    const NEWEST: u32 = segment::PACKED;
+    const NEWEST: u32 = segment::LONG;
 }
 
 /// Set, shard, epoch, session, generation, last sequence number, envelopes. A tuple, because field names would outweigh short records.
 type Record = (u16, u16, u64, u32, u32, u64, u32);
 
-fn encode(stream: &StreamRef, number: u64, records: &[JournalRecord], version: u32) -> Bytes {
+fn encode(stream: &StreamRef, number: u64, records: &[JournalRecord], forms: Option<Forms>) -> Bytes {
     assert!(records.iter().all(|it| is_list(&it.key_texts)), "C5: no recovery could read these key texts");
     let bodies: Vec<_> = records.iter().map(|record| segment::executed(&record.envelopes)).collect();
     let heads = records.iter().zip(&bodies).map(|(record, messages)| {
@@ -51,7 +52,8 @@ fn encode(stream: &StreamRef, number: u64, records: &[JournalRecord], version: u
     let changes = (0..).zip(records).flat_map(|(at, record)| record.producers.iter().map(move |it| (at, it.into())));
     let producers: Vec<(u32, Producer)> = changes.collect();
     // Every node that may read a set with text keys or producers reads format 2, and no other must skip them unawares.
-    let version = if key_texts.is_empty() && producers.is_empty() { version } else { segment::PACKED };
+    let forms = forms.or((!key_texts.is_empty() || !producers.is_empty()).then_some(Forms::Short));
+    let version = forms.map_or(frame::VERSION, |forms| segment::packed_version(bodies.iter().map(|it| &**it), forms));
     let header = Segment { stream: stream.id, number, records: Some(heads.collect()), key_texts, producers };
     let bytes = bodies.iter().zip(records).map(|(it, record)| segment::bytes(it, version) + record.key_texts.len());
     frame::encode_with(&header, version, bytes.sum(), |body| {
@@ -73,7 +75,7 @@ fn decode(stream: &StreamRef, number: u64, object: &[u8]) -> Result<Option<Vec<J
             frame::take_envelopes(&key, &mut rest, count)?.into()
         } else {
             let malformed = || StoreError::corrupt(&key, "its packed messages are not those that its header lists");
-            segment::read(&mut rest, count as usize).ok_or_else(malformed)?
+            segment::read(&mut rest, count as usize, frame::version(object)).ok_or_else(malformed)?
         };
         let (key_texts, producers) = Default::default();
         Ok(JournalRecord { shard, epoch, session, generation, last_seq, envelopes, key_texts, producers })
@@ -103,7 +105,8 @@ pub struct JournalWriter {
     store: Store,
     stream: StreamRef,
     next: u64,
-    version: u32,
+    /// `None` while segments are not packed.
+    forms: Option<Forms>,
     /// The size of the last segment.
     bytes: u64,
     /// A segment whose write failed or was cancelled, and may be in the store anyway.
@@ -116,17 +119,18 @@ impl JournalWriter {
     /// # Errors
     /// After [`StoreError::Unavailable`], call again with the same records. [`StoreError::Sealed`] is final.
     pub async fn append(&mut self, records: &[JournalRecord]) -> Result<u64, StoreError> {
-        let mut segment = encode(&self.stream, self.next, records, self.version);
+        let mut segment = encode(&self.stream, self.next, records, self.forms);
         if let Some(earlier) = self.unconfirmed.clone().filter(|earlier| *earlier != segment) {
             self.write(earlier).await?;
-            segment = encode(&self.stream, self.next, records, self.version);
+            segment = encode(&self.stream, self.next, records, self.forms);
         }
         self.write(segment).await
     }
 
-    /// Writes packed segments from now on. Call it between two successful appends, once every node that may read them can.
-    pub fn pack(&mut self) {
-        self.version = segment::PACKED;
+    /// Writes packed segments with these forms from now on. Call it between two successful appends, once every node that may read
+    /// them can.
+    pub fn pack(&mut self, forms: Forms) {
+        self.forms = Some(forms);
     }
 
     /// The size of the last segment that was appended.
@@ -172,7 +176,7 @@ impl Store {
     #[must_use]
     pub fn journal(&self, stream: &StreamRef) -> JournalWriter {
         let (store, stream) = (self.without_retries(), stream.clone());
-        JournalWriter { store, stream, next: 0, version: frame::VERSION, bytes: 0, unconfirmed: None }
+        JournalWriter { store, stream, next: 0, forms: None, bytes: 0, unconfirmed: None }
     }
 
     /// Fences the stream's writer and returns the end of its segments. Every caller gets the same answer.

@@ -475,7 +475,7 @@ fn fuzz_objects() {
     run(async |_, store, backend| {
         let mut writer = store.journal(&stream(2, 0));
         writer.append(&records(1)).await.unwrap();
-        writer.pack();
+        writer.pack(ringfleet_runs::Forms::Short);
         writer.append(&packed::records()).await.unwrap();
         let written = Group::default().checkpoint(&store, 10, &part(&[noise(1, 64)])).await;
         stored = Some((backend.objects().clone(), written));

@@ -112,7 +112,16 @@ fn bundles_of_a_gpu() {
     // Three rows with a 4-byte target key, in two runs.
     let marker = Envelope { to_key: 3, from_key: 2, hlc: 2, ..Envelope::default() };
     let behind: [u32; 11] = [3, 6, 2, 1, 2, 5, 0, 2, 7, 8, 9];
-    let seeds = [[bytemuck::bytes_of(&marker), bytemuck::cast_slice(&behind)].concat()];
+    // Two long messages and a short one, in one run.
+    let (slots, mut packed) = ([crate::wire::long_messages(2), vec![crate::wire::envelope(3)]].concat(), Vec::new());
+    let hlc = ringfleet_runs::pack(&mut packed, slots.into_iter()).layout.bits().into();
+    let (base, columns) = packed.split_first_chunk().expect("it has a base");
+    let long = Envelope { to_key: 7, from_key: 1, hlc, payload: *base, ..Envelope::default() };
+    let seeds = [
+        [bytemuck::bytes_of(&marker), bytemuck::cast_slice(&behind)].concat(),
+        [bytemuck::bytes_of(&long), bytemuck::cast_slice(&[3_u32, 6, 0, 7]), columns].concat(),
+    ];
+    assert_eq!(Bundle::decode(&long, seeds[1][64..].to_vec()).map(|bundle| bundle.runs.len()), Some(2));
     fuzz!(|plan| {
         let bytes = feed(&seeds, plan);
         let Some(marker) = word::<Envelope>(&bytes) else { return };

@@ -151,7 +151,15 @@ impl Dice<'_> {
         for _ in 0..1 + self.byte() % 3 {
             let shard = self.shard();
             // Copies make runs that are passed on by reference.
-            let envelopes: Vec<Envelope> = (0..1 + self.byte() % 4).flat_map(|_| self.message(shard)).collect();
+            let envelopes: Vec<Envelope> = match self.byte() % 5 {
+                // A long run, whose rows differ in all but their flags.
+                4 => {
+                    let bits = self.envelope(shard).bits;
+                    let firsts = [(); 2].map(|()| Envelope { bits, ..self.envelope(shard) });
+                    firsts.iter().flat_map(|first| first.split(&[1; 40])).collect()
+                }
+                more => (0..=more).flat_map(|_| self.message(shard)).collect(),
+            };
             let envelopes = envelopes.repeat(self.of(&[1, 1, 4]));
             let (is_mixed, joins) = self.of(&[(false, false), (false, true), (true, false)]);
             let run = RunHeader {

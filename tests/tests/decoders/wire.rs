@@ -4,19 +4,25 @@ use ringfleet_abi::{
     ActorId, Envelope, Epoch, Flags, Incarnation, LostReason, NodeId, SessionId, SetId, ShardId, ShardIndex,
 };
 use ringfleet_proto::subscription::Merger;
-use ringfleet_proto::wire::streams::{Position, Refusal, Request, Response, StateRow, unpack};
+use ringfleet_proto::wire::streams::{Position, Refusal, Request, Response, StateRow, pack_published, unpack};
 use ringfleet_proto::wire::transfer::{FilterState, Trailer, Transfer};
 use ringfleet_proto::wire::{
     Answer, AnswersWriter, DeliverHeader, DeliverWriter, Frame, Hello, PROTOCOL_MAX, PROTOCOL_MIN, RepliesWriter,
-    RunHeader, Versions, decode, encode_goodbye, encode_hello, pack_replies,
+    RunHeader, Versions, decode, encode_goodbye, encode_hello, pack_replies, write_reply_run,
 };
 use ringfleet_proto::{CloseReason, PeerIdentity, Source};
+use ringfleet_runs::{Queue, Run};
 
 use crate::{bounded, feed, fuzz};
 
 pub fn envelope(key: u64) -> Envelope {
     let (from, to) = (ActorId::new(SetId(1), 5), ActorId::new(SetId(1), key));
     Envelope::new(from, to, 3, Flags::ASK, &[7; 20]).expect("fits")
+}
+
+/// The slots of so many messages of 70 bytes.
+pub fn long_messages(count: u64) -> Vec<Envelope> {
+    (0..count).flat_map(|key| envelope(key).split(&[7; 70])).collect()
 }
 
 /// One frame of each kind.
@@ -38,6 +44,9 @@ pub fn frames() -> Vec<Vec<u8>> {
                 let first_seq = u64::from(index) + 1;
                 let run = RunHeader { shard, count: 2, generation: 1, attempt: 1, epoch: Epoch(1), first_seq };
                 writer.run(&run, (&[envelope(1)], &[envelope(2)]));
+                if version == PROTOCOL_MAX {
+                    writer.run(&RunHeader { count: 6, first_seq: first_seq + 2, ..run }, (&long_messages(2), &[]));
+                }
             }
             writer.finish();
             all.push(bytes);
@@ -56,7 +65,9 @@ pub fn frames() -> Vec<Vec<u8>> {
     RepliesWriter::new(&mut bytes, SessionId(9), 5).envelopes(&[envelope(3), envelope(1 << 20)]);
     let mut packed = Vec::new();
     pack_replies(&bytes, &mut packed);
-    all.extend([bytes, packed]);
+    let mut long = Vec::new();
+    write_reply_run(&mut long, SessionId(9), 5, &Run::of(&long_messages(2)), 0..6);
+    all.extend([bytes, packed, long]);
     let mut bytes = Vec::new();
     encode_goodbye(CloseReason::Leaving, &mut bytes);
     all.push(bytes);
@@ -218,18 +229,15 @@ fn frames_of_subscriptions_and_exports() {
         response.encode(&mut frame);
         frame
     };
-    let mut packed = encode(&responses[0]);
-    packed.truncate(packed.len() - size_of_val(&long[..]));
-    let (shape_at, mut columns) = (packed.len(), Vec::new());
-    let summary = ringfleet_runs::pack(&mut columns, long.iter().copied());
-    packed[..2].copy_from_slice(&59_u16.to_le_bytes());
-    packed.extend(
-        [summary.count as u16, summary.layout.bits()].iter().flat_map(|half| half.to_le_bytes()).chain(columns),
-    );
-    assert!(
-        unpack(PROTOCOL_MAX, &packed).is_ok_and(|plain| plain[shape_at..] == *bytemuck::cast_slice::<_, u8>(&long))
-    );
-    let seeds = [requests(), responses.iter().map(encode).collect(), vec![packed]].concat();
+    let packed = [PROTOCOL_MAX - 1, PROTOCOL_MAX].map(|version| {
+        let mut packed = encode(&responses[0]);
+        packed.truncate(packed.len() - size_of_val(&long[..]));
+        pack_published(version, &mut packed, &Queue::from(long.clone()), 0..long.len());
+        assert!(unpack(version, &packed).is_ok_and(|plain| *plain == encode(&responses[0])));
+        assert_eq!(unpack(PROTOCOL_MAX - 1, &packed).is_ok(), version < PROTOCOL_MAX);
+        packed
+    });
+    let seeds = [requests(), responses.iter().map(encode).collect(), packed.into()].concat();
     fuzz!(|plan| {
         let fed = feed(&seeds, plan);
         // A packed frame has at most 2,048 slots, however short it is.

@@ -172,6 +172,9 @@ record! {
         /// Whether its journal may have segments of format 2, so that only their readers may get its shards.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         packed_journal: bool,
+        /// Likewise for format 3, also of its topics, from rules 5 on.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        long_runs: bool,
         /// By retained checkpoint, the names and versions of its tables.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         pins: BTreeMap<u64, Vec<(String, u32)>>,
@@ -199,6 +202,10 @@ impl Group {
 
     pub(crate) const fn has_packed_journal(&self) -> bool {
         self.packed_journal
+    }
+
+    pub(crate) const fn has_long_runs(&self) -> bool {
+        self.long_runs
     }
 
     pub(crate) const fn is_recovering(&self) -> bool {

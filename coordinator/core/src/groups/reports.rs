@@ -86,8 +86,9 @@ impl Group {
         self.commit(index, manifest, digest, self.keep(cx.placement));
         // An older node that has just gone may come back, so it counts while a checkpoint of its time is retained.
         let oldest = self.checkpoints.first().map_or(index, |info| info.checkpoint.id);
-        let mut recent = cx.placement.members().all().filter(|it| it.is_alive() || it.since_index > oldest);
-        self.packed_journal |= recent.all(|member| member.placement.packed_journal);
+        let recent = || cx.placement.members().all().filter(move |it| it.is_alive() || it.since_index > oldest);
+        self.packed_journal |= recent().all(|member| member.placement.packed_journal);
+        self.long_runs |= cx.rules >= Rules::V5 && recent().all(|member| member.implements(Rules::V5));
         if is_moving {
             self.finish_move(index);
         }
@@ -197,6 +198,7 @@ impl Groups {
                     moving_to: group.moving_to.clone(),
                     moving_cut: group.cut.as_ref().filter(|cut| cut.is_moving).map(|_| group.last_cut),
                     packed_journal: group.packed_journal,
+                    long_runs: group.long_runs,
                 })
             }),
         }

@@ -75,7 +75,8 @@ impl Groups {
         // Clusters of one name may share a store.
         let unique = fnv1a64(&cx.placement.members().boots().chain(cx.index.to_le_bytes()).collect::<Vec<_>>());
         let prefix = format!("{}-{}-{unique:016x}", cx.cluster, name.replace('/', "."));
-        let new = || Group { prefix, store, saved: true, ..Group::default() };
+        let long_runs = cx.rules >= Rules::V5 && cx.placement.members().all().all(|it| it.implements(Rules::V5));
+        let new = || Group { prefix, store, saved: true, packed_journal: long_runs, long_runs, ..Group::default() };
         let group = self.by_name.entry(name.to_owned()).or_insert_with(new);
         // Key texts and topics are stored in format 2 from the start, and every owner reads the others' objects.
         group.packed_journal |= record.has_key_texts() || cx.topics.has_any_of(name);

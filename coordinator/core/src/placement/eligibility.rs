@@ -1,6 +1,7 @@
 //! Why a device may not take shards of a set, and what an operator can do about it.
 
 use super::{Member, Members, Planning, Residence, SetRecord, TargetFailure};
+use crate::rules::Rules;
 use ringfleet_abi::SetId;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
 use ringfleet_control::{CordonMode, DeviceChoice, DeviceKind, RefusalCode};
@@ -19,7 +20,8 @@ pub(crate) enum Obstacle<'a> {
     Cordoned(CordonMode),
     OtherCode,
     OtherStore,
-    OldJournal,
+    /// It cannot read segments of this format.
+    OldJournal(u32),
     NoKeyTexts,
     NoTable {
         name: &'a str,
@@ -76,7 +78,7 @@ impl Obstacle<'_> {
             | Self::WrongKind
             | Self::OtherCode
             | Self::OtherStore
-            | Self::OldJournal
+            | Self::OldJournal(_)
             | Self::NoKeyTexts
             | Self::CannotMigrate => RefusalCode::TargetIncompatible,
             Self::TooManySets | Self::NoMemory { .. } | Self::WorkersFull => RefusalCode::TargetFull,
@@ -108,7 +110,9 @@ impl Obstacle<'_> {
                 }
                 None => format!("{node} has no store or cannot reach it (see the node's log)"),
             },
-            Self::OldJournal => format!("{node} cannot read the group's journal of format 2 (upgrade it)"),
+            Self::OldJournal(format) => {
+                format!("{node} cannot read the group's journal of format {format} (upgrade it)")
+            }
             Self::NoKeyTexts => format!("{node} cannot keep the texts of keys (upgrade it)"),
             Self::NoTable { name, failure: Some(reason) } => format!("{node} cannot load table {name}: {reason}"),
             Self::NoTable { name, failure: None } => format!("{node} is loading table {name} (wait)"),
@@ -173,7 +177,9 @@ impl<'a> Planning<'a> {
         } else if set.has_key_texts() && !member.keeps_key_texts() {
             Obstacle::NoKeyTexts
         } else if !member.placement.packed_journal && self.groups.of(set).is_some_and(|it| it.has_packed_journal()) {
-            Obstacle::OldJournal
+            Obstacle::OldJournal(2)
+        } else if !member.implements(Rules::V5) && self.groups.of(set).is_some_and(|it| it.has_long_runs()) {
+            Obstacle::OldJournal(3)
         } else if !knows_all_sets && self.sets.by_id.range(..set.set).nth(GPU_SETS_MAX as usize - 1).is_some() {
             Obstacle::TooManySets
         } else if member.quarantine_ms.is_some() {

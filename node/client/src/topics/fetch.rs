@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringfleet_abi::SetId;
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_abi::slots::Assembler;
+use ringfleet_abi::{Envelope, SetId};
 use ringfleet_link::{Alpn, Connection, Expect, Role};
 use ringfleet_proto::control::MemberView;
-use ringfleet_proto::control::topics::{Entry, Home, Publisher, ReadCall, ReadReply, TopicObject};
+use ringfleet_proto::control::topics::{Entry, Home, Publisher, ReadCall, ReadReply, SEGMENT_SLOTS_MAX, TopicObject};
 use ringfleet_proto::wire::streams::slots;
+use ringfleet_runs::{Forms, Queue};
 
 use super::{Origin, Record};
 use crate::client::Client;
@@ -76,15 +77,20 @@ impl Node {
             ReadReply::Page(entries) if !entries.is_empty() => Some(entries),
             _ => None,
         };
-        self.call(ReadCall { home: home.clone(), object: TopicObject::Page(page) }, timeout, take).await
+        self.call(ReadCall { home: home.clone(), object: TopicObject::Page(page), is_packed: false }, timeout, take)
+            .await
     }
 
     pub(super) async fn segment(&self, home: &Home, entry: Entry, timeout: Duration) -> Result<Vec<Record>, Miss> {
-        let take = |reply, envelopes: &[u8]| match reply {
-            ReadReply::Segment(publishers) => records(entry, publishers, envelopes),
+        let take = |reply, mut body: &[u8]| match reply {
+            ReadReply::Segment(publishers) => records(entry, publishers, slots(body)),
+            ReadReply::PackedSegment(publishers, count) if count as usize <= SEGMENT_SLOTS_MAX => {
+                let messages = Queue::read_blocks(&mut body, count as usize, Forms::Long)?;
+                records(entry, publishers, messages.iter())
+            }
             _ => None,
         };
-        let call = ReadCall { home: home.clone(), object: TopicObject::Segment(entry.segment) };
+        let call = ReadCall { home: home.clone(), object: TopicObject::Segment(entry.segment), is_packed: true };
         self.call(call, timeout, take).await.map_err(|miss| match miss {
             Miss::Damaged(reason, _) => Miss::Damaged(reason, Some(entry.end())),
             failed => failed,
@@ -93,7 +99,7 @@ impl Node {
 }
 
 /// `None` unless the envelopes are as many messages as the entry says.
-fn records(entry: Entry, publishers: Vec<Publisher>, envelopes: &[u8]) -> Option<Vec<Record>> {
+fn records(entry: Entry, publishers: Vec<Publisher>, envelopes: impl Iterator<Item = Envelope>) -> Option<Vec<Record>> {
     let mut sets = BTreeMap::<u16, (Arc<str>, HashMap<u64, Arc<str>>, Arc<Origin>)>::new();
     for Publisher { set, name, key_texts, schema } in publishers {
         let origin = Arc::new(Origin { set: SetId(set), has_texts: !key_texts.is_empty(), schema });
@@ -101,7 +107,7 @@ fn records(entry: Entry, publishers: Vec<Publisher>, envelopes: &[u8]) -> Option
         sets.insert(set, (name.into(), texts.collect(), origin));
     }
     let (mut assembler, mut records) = (Box::<Assembler>::default(), Vec::new());
-    for slot in slots(envelopes) {
+    for slot in envelopes {
         let Some((first, payload)) = assembler.push(&slot) else { continue };
         let (set, texts, origin) = sets.get(&first.from_set)?;
         records.push(Record {

@@ -19,7 +19,7 @@ fn is_corrupt<T>(read: Result<T, StoreError>, words: &str) -> bool {
 }
 
 fn one_message() -> TopicSegment {
-    TopicSegment::new(SegmentId::default(), Vec::new(), &vec![message(1)].into())
+    TopicSegment::new(SegmentId::default(), Vec::new(), &vec![message(1)].into(), ringfleet_runs::Forms::Short)
 }
 
 /// A page of entries, of which one skips an offset.

@@ -3,7 +3,7 @@
 use ringfleet_proto::control::topics::{
     Entry, Folder, Home, Publisher, SegmentId, StoredTopic, TopicLog, TopicObject, TopicSpec,
 };
-use ringfleet_runs::Queue;
+use ringfleet_runs::{Forms, Queue};
 
 use super::*;
 
@@ -42,7 +42,12 @@ fn home(topic: &StoredTopic) -> &Home {
 
 /// Segment `n` has the stamp and the time `10 n`.
 fn segment(number: u64) -> TopicSegment {
-    TopicSegment::new(SegmentId { era: 0, stamp: 10 * number, incarnation: 7, number }, publishers(), &messages(number))
+    TopicSegment::new(
+        SegmentId { era: 0, stamp: 10 * number, incarnation: 7, number },
+        publishers(),
+        &messages(number),
+        Forms::Short,
+    )
 }
 
 /// A topic whose segments are all committed, and whose full pages have left its tail.
@@ -219,7 +224,7 @@ fn the_stored_compressed_segment_is_readable() {
 #[test]
 fn a_long_segment_is_compressed_and_no_damage_makes_its_reader_panic() {
     let queue = long_queue();
-    let long = TopicSegment::new(segment(0).segment.id, publishers(), &queue);
+    let long = TopicSegment::new(segment(0).segment.id, publishers(), &queue, Forms::Short);
     assert!((long.segment.bytes as usize) < queue.len() * 8, "{} bytes", long.segment.bytes);
     run(async |_, store, backend| {
         let topic = empty(&store);
@@ -261,6 +266,30 @@ fn the_stored_topic_is_readable_and_has_a_version_that_older_readers_refuse() {
             for entry in [last_of_page, topic.log.tail[0]] {
                 let (sets, read) = store.read_topic_segment(home(&topic), entry.segment).await.unwrap();
                 assert!(sets == publishers() && read.iter().eq(messages(entry.index).iter()));
+            }
+        }
+    });
+}
+
+#[test]
+fn a_segment_of_long_runs_has_the_bytes_of_its_fixture_and_no_damage_makes_its_reader_panic() {
+    let queue = super::packed::long_messages();
+    let written = TopicSegment::new(segment(0).segment.id, publishers(), &queue, Forms::Long);
+    let stored = std::fs::read(format!("{}/topic-segment.bin", super::packed::LONG_FIXTURE)).unwrap();
+    assert_eq!((frame::version(&stored), frame::digest(&stored)), (3, written.segment.digest));
+    run(async |_, store, backend| {
+        let (topic, mut entry) = (empty(&store), written.segment);
+        let key = crate::topics::key(home(&topic), TopicObject::Segment(entry));
+        backend.objects().insert(key.clone(), stored.clone().into());
+        assert_eq!(store.read_topic_segment(home(&topic), entry).await, Ok((publishers(), queue.clone())));
+        for at in 0..stored.len() - 8 {
+            let mut bytes = stored[..stored.len() - 8].to_vec();
+            bytes[at] ^= 0x41;
+            entry.digest = frame::checksum(&bytes);
+            bytes.extend(entry.digest.to_le_bytes());
+            backend.objects().insert(key.clone(), bytes.into());
+            if let Ok((_, messages)) = store.read_topic_segment(home(&topic), entry).await {
+                assert_eq!(messages.iter().count(), queue.len());
             }
         }
     });

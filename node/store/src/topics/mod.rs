@@ -12,21 +12,19 @@ mod retention;
 
 use bytes::Bytes;
 use ringfleet_proto::control::topics::{
-    Entry, Folder, Home, PAGE_ENTRIES, Publisher, Segment, SegmentId, StoredTopic, TopicObject,
+    Entry, Folder, Home, PAGE_ENTRIES, Publisher, SEGMENT_SLOTS_MAX, Segment, SegmentId, StoredTopic, TopicObject,
 };
-use ringfleet_runs::Queue;
+use ringfleet_runs::{Forms, Queue};
 use serde::{Deserialize, Serialize};
 
 use crate::frame::{self, Header};
 use crate::{Store, StoreError, segment};
 
 pub(crate) const TOPICS: &str = "topics";
-/// The format of a topic's objects, and of a manifest with topics: no older reader may overlook them.
+/// The oldest format of a topic's objects, and of a manifest with topics: no older reader may overlook them.
 pub(crate) const VERSION: u32 = segment::PACKED;
 /// Objects that are read or written at once.
 const REQUESTS_MAX: usize = 8;
-/// No node writes a larger segment, and a reader allocates no more.
-const SEGMENT_SLOTS_MAX: usize = 1 << 18;
 /// A slot takes less, even in a block of its own.
 const SLOT_BYTES_MAX: usize = 128;
 /// A smaller body takes one block of a disk either way.
@@ -44,7 +42,7 @@ struct SegmentHeader {
 
 impl Header for SegmentHeader {
     const KIND: [u8; 4] = *b"RFTS";
-    const NEWEST: u32 = VERSION;
+    const NEWEST: u32 = segment::LONG;
 }
 
 #[derive(Serialize, Deserialize)]
@@ -91,21 +89,22 @@ pub struct TopicSegment {
 }
 
 impl TopicSegment {
-    /// Encodes whole messages. This takes time in proportion to them.
+    /// Encodes whole messages, for readers that take these forms. This takes time in proportion to them.
     ///
     /// # Panics
     /// If there is none, or more than a reader would accept.
     #[must_use]
-    pub fn new(id: SegmentId, publishers: Vec<Publisher>, messages: &Queue) -> Self {
+    pub fn new(id: SegmentId, publishers: Vec<Publisher>, messages: &Queue, forms: Forms) -> Self {
         assert!(messages.len() <= SEGMENT_SLOTS_MAX, "C9: a segment of {} slots", messages.len());
         assert!(!messages.is_empty(), "C5: each entry of a log has an offset of its own");
-        let mut plain = Vec::with_capacity(segment::bytes(messages, VERSION));
-        segment::write(messages, VERSION, &mut plain);
+        let version = segment::packed_version([messages].into_iter(), forms);
+        let mut plain = Vec::with_capacity(segment::bytes(messages, version));
+        segment::write(messages, version, &mut plain);
         let compressed = compress(&plain);
         let plain_bytes = compressed.is_some().then_some(plain.len() as u32);
         let (header, body) =
             (SegmentHeader { publishers, slots: messages.len() as u32, plain_bytes }, compressed.unwrap_or(plain));
-        let object = frame::encode_with(&header, VERSION, body.len(), |object| object.extend_from_slice(&body));
+        let object = frame::encode_with(&header, version, body.len(), |object| object.extend_from_slice(&body));
         let (messages, bytes, digest) = (messages.messages() as u32, object.len() as u32, frame::digest(&object));
         Self { segment: Segment { id, messages, bytes, digest }, object }
     }
@@ -117,12 +116,12 @@ fn compress(plain: &[u8]) -> Option<Vec<u8>> {
     compressed.ok().filter(|compressed| compressed.len() < plain.len())
 }
 
-fn decode_messages(body: &[u8], slots: usize, plain_bytes: Option<usize>) -> Option<Queue> {
+fn decode_messages(body: &[u8], slots: usize, plain_bytes: Option<usize>, version: u32) -> Option<Queue> {
     if slots > SEGMENT_SLOTS_MAX || plain_bytes.is_some_and(|bytes| bytes > slots * SLOT_BYTES_MAX) {
         return None;
     }
     let plain = plain_bytes.map(|bytes| zstd::bulk::decompress(body, bytes)).transpose().ok()?;
-    segment::read(&mut plain.as_deref().unwrap_or(body), slots)
+    segment::read(&mut plain.as_deref().unwrap_or(body), slots, version)
 }
 
 fn decode_segment(key: &str, object: &[u8], segment: Segment) -> Result<(Vec<Publisher>, Queue), StoreError> {
@@ -130,7 +129,8 @@ fn decode_segment(key: &str, object: &[u8], segment: Segment) -> Result<(Vec<Pub
     if frame::digest(object) != segment.digest {
         return Err(StoreError::corrupt(key, "it is not the segment that was committed"));
     }
-    let messages = decode_messages(body, slots as usize, plain_bytes.map(|bytes| bytes as usize));
+    let messages =
+        decode_messages(body, slots as usize, plain_bytes.map(|bytes| bytes as usize), frame::version(object));
     let messages = messages.ok_or_else(|| StoreError::corrupt(key, "its messages are malformed"))?;
     if messages.messages() != segment.messages as usize {
         return Err(StoreError::corrupt(key, "it has another number of messages than its log gives offsets to"));

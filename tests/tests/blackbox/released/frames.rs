@@ -203,7 +203,7 @@ fn subscriptions_and_exports(pinned: &mut Pinned) {
 
     // Only a node can write the packed frame, so this one is put together as the protocol describes it.
     let (plain, mut columns) = (written(|frame| published.encode(frame)), Vec::new());
-    let summary = Queue::from_iter(slots.iter().copied()).pack(0..slots.len(), &mut columns);
+    let summary = Queue::from_iter(slots.iter().copied()).pack(0..slots.len(), &mut columns, wire::forms_of(VERSION));
     let shape = [summary.count as u16, summary.layout.bits()];
     let packed = [&59_u16.to_le_bytes()[..], &plain[2..streams::HEADER_BYTES], cast_slice(&shape), &columns].concat();
     assert_eq!(streams::unpack(VERSION, &pinned.bytes("published-packed", packed)), Ok(plain.into()));

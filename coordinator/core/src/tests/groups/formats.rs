@@ -1,12 +1,16 @@
-//! A group's journal changes to format 2 only when every node reads it.
+//! A group's journal changes to format 2 or 3 only when every node reads it.
 
 use super::*;
 
 impl Fleet {
     pub(super) fn join_reading(&mut self, node: u32, reads_packed: bool) {
+        self.join_with_formats(node, reads_packed, 0);
+    }
+
+    fn join_with_formats(&mut self, node: u32, reads_packed: bool, implemented: u16) {
         let mut body = join_body(&format!("n{node}"), self.cluster.index.into(), &[1, 1], both_types());
-        if let CommandBody::Join { store: reported, packed_journal, .. } = &mut body {
-            (*reported, *packed_journal) = (Some(store("a")), reads_packed);
+        if let CommandBody::Join { store: reported, packed_journal, rules, .. } = &mut body {
+            (*reported, *packed_journal, *rules) = (Some(store("a")), reads_packed, implemented);
         }
         self.cluster.plain(body);
         self.cluster.end_gathering();
@@ -42,6 +46,34 @@ fn an_older_node_keeps_the_journal_plain_and_gets_no_shards_of_a_packed_one() {
     fleet.lose_node(1);
     assert_eq!(fleet.holders(), BTreeMap::new());
     fleet.join_reading(1, true);
+    assert!(fleet.holders().into_keys().eq([fleet.incarnation(1)]));
+}
+
+#[test]
+fn long_runs_wait_for_rules_5_on_every_node_and_then_keep_older_nodes_from_the_group() {
+    let start = |rules, implemented: [u16; 2]| {
+        let mut fleet = Fleet::of([]);
+        fleet.cluster.plain(CommandBody::SetRules { rules });
+        (1..).zip(implemented).for_each(|(node, implemented)| fleet.join_with_formats(node, true, implemented));
+        fleet.cluster.create(durable("s", Durability::Journal));
+        fleet
+    };
+    let has_long_runs =
+        |fleet: &mut Fleet| fleet.packs_after_a_checkpoint() && fleet.details(fleet.incarnation(1)).long_runs;
+    let fresh = start(crate::Rules::V5, [5, 5]);
+    assert!(fresh.details(fresh.incarnation(1)).long_runs, "a new group waits for no checkpoint");
+    assert!(!has_long_runs(&mut start(crate::Rules::V4, [5, 5])));
+
+    let mut fleet = start(crate::Rules::V5, [5, 4]);
+    assert!((0..5).all(|_| !has_long_runs(&mut fleet)));
+    fleet.lose_node(2);
+    fleet.finish_recovery();
+    assert_eq!([(); 3].map(|()| has_long_runs(&mut fleet)), [false, false, true]);
+
+    fleet.join_with_formats(2, true, 4);
+    fleet.lose_node(1);
+    assert_eq!(fleet.holders(), BTreeMap::new());
+    fleet.join_with_formats(1, true, 5);
     assert!(fleet.holders().into_keys().eq([fleet.incarnation(1)]));
 }
 
