@@ -15,6 +15,7 @@ use ringfleet_actor::{Behaviour, Fault, TypeDescriptor};
 use crate::checks::c5_durability::Step;
 use crate::checks::c8_migration::State;
 use crate::exec::{HostId, current_host, current_task};
+use crate::long::{LongRelayed, LongStamped};
 
 /// Keys that each client tells.
 pub const KEYS: u64 = 12;
@@ -209,15 +210,16 @@ pub(crate) fn word(payload: &[u8], at: usize) -> Option<u64> {
     payload.get(at * 8..)?.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
 }
 
-fn note(hop: Hop, state: &[u8], incoming: &Envelope, ctx: &Ctx<'_>) {
+pub(crate) fn note(hop: Hop, state: &[u8], incoming: &Envelope, ctx: &Ctx<'_>) {
     if incoming.kind == Arm::KIND || incoming.kind == Tick::KIND {
         return;
     }
     let payload = incoming.payload();
-    let stream = incoming.kind == Stamped::KIND || incoming.kind == Relayed::KIND;
+    let is_relayed = [Relayed::KIND, LongRelayed::KIND].contains(&incoming.kind);
+    let stream = is_relayed || [Stamped::KIND, LongStamped::KIND].contains(&incoming.kind);
     let numbered = word(payload, 1).zip(word(payload, 0));
     let (of, ask) = if stream { (numbered, None) } else { (None, numbered) };
-    let relayed_at = (incoming.kind == Relayed::KIND).then(|| word(payload, 2)).flatten();
+    let relayed_at = is_relayed.then(|| word(payload, 2)).flatten();
     let state = State { handled: word(state, 0).unwrap_or(0), timer_errors: word(state, 1).unwrap_or(0) };
     record(Handling { of, ask, relayed_at, state, ..handling(hop, incoming, ctx) });
 }

@@ -18,6 +18,7 @@ use ringfleet_gpu::process::{Launch, Wanted};
 use ringfleet_node::devices::{clear, suspects};
 use ringfleet_node::shared::Shared;
 use ringfleet_node::{DeviceConfig, NodeConfig, StoreOptions};
+use ringfleet_proto::wire::streams::STREAMS_SINCE;
 use ringfleet_proto::wire::{PROTOCOL_MAX, PROTOCOL_MIN, Versions};
 
 use crate::actors;
@@ -116,9 +117,10 @@ pub enum Replacing {
     Retire,
 }
 
-/// The versions of the data protocol up to one of them, but not these.
-pub fn any_versions(rng: &mut Rng, but: Option<Versions>) -> Versions {
-    let all = (PROTOCOL_MIN..=PROTOCOL_MAX).filter_map(Versions::up_to);
+/// The versions of the data protocol up to one that carries the scenario's messages, but not these.
+pub fn any_versions(rng: &mut Rng, scenario: &Scenario, but: Option<Versions>) -> Versions {
+    let oldest = if scenario.has_long_messages() { STREAMS_SINCE } else { PROTOCOL_MIN };
+    let all = (oldest..=PROTOCOL_MAX).filter_map(Versions::up_to);
     let all: Vec<Versions> = all.filter(|versions| Some(*versions) != but).collect();
     *rng.pick(&all)
 }
@@ -168,7 +170,7 @@ impl Cluster {
         let mut versions = BTreeMap::new();
         if scenario.faults.contains(&faults::Kind::Upgrade) {
             let hosts = (1..=scenario.nodes).map(node).chain((1..=scenario.clients).map(client));
-            versions = hosts.map(|host| (host, any_versions(&mut rng, None))).collect();
+            versions = hosts.map(|host| (host, any_versions(&mut rng, scenario, None))).collect();
         }
         Arc::new(Self {
             generations: Default::default(),
@@ -474,7 +476,11 @@ impl Cluster {
         if let Err(error) = self.world.authority.of(host).save(&*env.disk(), &folder) {
             return self.exited(host, &error.to_string());
         }
-        let types = if self.scenario.is_durable() { durable::actors::types() } else { actors::types() };
+        let types = match self.scenario {
+            scenario if scenario.is_durable() => durable::actors::types(),
+            scenario if scenario.has_long_messages() => crate::long::types(),
+            _ => actors::types(),
+        };
         let reader =
             self.scenario.has_tables().then_some(<durable::tables::Reader as ringfleet_actor::Behaviour>::DESCRIPTOR);
         let depot =

@@ -283,7 +283,7 @@ impl Nemesis {
                     lasts_ms = self.rng.between(1, 60);
                 }
                 if kind == Kind::Upgrade {
-                    let versions = any_versions(&mut self.rng, Some(cluster.versions_of(host)));
+                    let versions = any_versions(&mut self.rng, cluster.scenario, Some(cluster.versions_of(host)));
                     what = format!("to versions {versions}");
                     cluster.set_versions(host, versions);
                 }

@@ -18,7 +18,7 @@
 //! | [`cluster`] | what runs on which host |
 //! | [`faults`] | what goes wrong |
 //! | [`mutants`], [`power`] | what must be found, and how soon it is |
-//! | [`work`], [`actors`], [`migrations`] | what clients do |
+//! | [`work`], [`actors`], [`long`], [`migrations`] | what clients do |
 //! | [`durable`] | the object store, and the workload of durable sets |
 //! | [`checks`], [`observe`] | the contract |
 //! | [`fence_steps`], [`fence_trace`] | traces as behaviours of `specs/Fence.tla` |
@@ -53,6 +53,7 @@ pub mod full;
 pub mod identity;
 pub mod lanes;
 pub mod ledger;
+pub mod long;
 pub mod migrations;
 pub mod model;
 pub mod mutants;

@@ -88,6 +88,12 @@ impl Scenario {
         self.name.ends_with("-producers")
     }
 
+    /// Whether clients tell in batches, and most messages have several slots.
+    #[must_use]
+    pub fn has_long_messages(&self) -> bool {
+        self.name.ends_with("-long")
+    }
+
     /// Whether the relays have text keys, and clients keep naming new ones.
     #[must_use]
     pub fn has_text_keys(&self) -> bool {
@@ -724,6 +730,32 @@ pub const SCENARIOS: &[Scenario] = &[
         fault_every_ms: 400,
         migrates: true,
         faults: &[Kind::DeviceSlow],
+        ..JOURNAL
+    },
+    Scenario {
+        name: "cluster-long",
+        about: "as cluster, with long messages in runs, alone and between short ones, and hosts of several versions",
+        seconds: 30,
+        burst: 150,
+        ..CLUSTER
+    },
+    Scenario {
+        name: "migrations-long",
+        about: "the same messages while shards migrate and workers are slow; nothing may be lost",
+        seconds: 15,
+        fault_every_ms: 400,
+        moves: false,
+        migrates: true,
+        pause: 3,
+        burst: 150,
+        faults: &[Kind::DeviceSlow],
+        ..CLUSTER
+    },
+    Scenario {
+        name: "journal-long",
+        about: "as journal, with long messages in runs, while shards migrate",
+        migrates: true,
+        burst: 100,
         ..JOURNAL
     },
 ];

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ringfleet_actor::Message;
+use ringfleet_abi::SetId;
+use ringfleet_actor::{AnyMessage, Message};
 use ringfleet_client::{AskError, CallError, Client, FlushError, Session, Tell, TellError};
 use ringfleet_env::Env;
 use ringfleet_proto::control::{ActorSet, AdminAnswer, AdminVerb, KeyType, PlacementPolicy};
@@ -18,6 +19,7 @@ use crate::checks::c4_ask::Fate;
 use crate::cluster::{Cluster, Replacing, SHARDS};
 use crate::durable::work::{Depositor, policy};
 use crate::exec::{HostId, lock};
+use crate::long::{LongRead, LongSeen, LongStamped};
 use crate::migrations::move_shards;
 use crate::observe::Checks;
 use crate::rng::Rng;
@@ -32,6 +34,8 @@ const ASK_LIMIT: Duration = Duration::from_millis(800);
 const ASK_GRACE_NS: u64 = 60_000_000;
 /// How long telling the rest may take once nothing goes wrong any more.
 const FLUSH_LIMIT: Duration = Duration::from_secs(20);
+/// How many in a million messages of a batch are long.
+pub(crate) const LONG_SHARES: [u32; 4] = [1_000_000, 1_000_000, 30_000, 500_000];
 /// Sets that are created and deleted.
 const PASSING_SETS: [&str; 3] = ["sim.x1", "sim.x2", "sim.x3"];
 
@@ -247,18 +251,26 @@ impl Teller {
         }
         let own = u64::from(session.id().0);
         let mut next = [0_u64; KEYS as usize];
-        let mut asks = 0;
+        let (mut asks, has_long_messages) = (0, self.cluster.scenario.has_long_messages());
         while self.cluster.is_working() {
-            if self.cluster.scenario.migrates {
+            if self.cluster.scenario.migrates && !has_long_messages {
                 let payload = &Arm { delay_ms: 200 }.to_payload()[..size_of::<Arm>()];
                 if let Err(error) = session.tell(relay, self.rng.below(KEYS), Arm::KIND, payload).await {
                     return self.cluster.violation(told(&error));
                 }
             }
             if self.rng.chance(50_000) {
-                let count = if self.rng.below(2) == 0 { 1 } else { self.rng.between(2, 4) };
+                let count = if self.rng.below(2) == 0 {
+                    1
+                } else {
+                    self.rng.between(2, if has_long_messages { 60 } else { 4 })
+                };
                 self.ask(&env, &session, sink, asks + 1..asks + 1 + count).await;
                 asks += count;
+            } else if has_long_messages {
+                if let Err(error) = self.tell_batch(&session, relay, &mut next).await {
+                    return self.cluster.violation(told(&error));
+                }
             } else {
                 for _ in 0..self.rng.between(1, self.cluster.scenario.burst) {
                     let at = self.rng.index(next.len());
@@ -298,26 +310,56 @@ impl Teller {
         std::future::pending::<()>().await;
     }
 
+    /// Tells a batch in one call, of which all, a few or some messages are long.
+    async fn tell_batch(&mut self, session: &Session, set: SetId, next: &mut [u64]) -> Result<(), TellError> {
+        let (own, long_share) = (u64::from(session.id().0), *self.rng.pick(&LONG_SHARES));
+        let mut messages = Vec::new();
+        for _ in 0..self.rng.between(1, self.cluster.scenario.burst) {
+            let at = self.rng.index(next.len());
+            next[at] += 1;
+            let (key, seq) = (at as u64, next[at]);
+            lock(&self.checks.order).tell(own, key, seq);
+            lock(&self.checks.causes).tell(own, key, seq);
+            self.cluster.counts.op("told");
+            messages.push(match self.rng.chance(long_share) {
+                true => (key, encoded(&LongStamped { seq, session: own, copies: [seq; 9] })),
+                false => (key, encoded(&Stamped { seq, session: own })),
+            });
+        }
+        let tells: Vec<_> =
+            messages.iter().map(|(key, (kind, payload))| Tell { set, key: *key, kind: *kind, payload }).collect();
+        session.tell_many(&tells).await
+    }
+
     /// C4: an ask ends by its deadline. Several are one batch.
-    async fn ask(&mut self, env: &Env, session: &Session, set: ringfleet_abi::SetId, numbers: std::ops::Range<u64>) {
+    async fn ask(&mut self, env: &Env, session: &Session, set: SetId, numbers: std::ops::Range<u64>) {
         let began_ns = self.cluster.world.core.now_ns();
         let own = u64::from(session.id().0);
         numbers.clone().for_each(|number| lock(&self.checks.causes).ask(own, number));
-        let payloads: Vec<_> = numbers.clone().map(|number| Read { number, session: own }.to_payload()).collect();
-        let asks: Vec<_> = (payloads.iter())
-            .map(|payload| Tell {
-                set,
-                key: self.rng.below(KEYS),
-                kind: Read::KIND,
-                payload: &payload[..size_of::<Read>()],
-            })
+        let is_long = self.cluster.scenario.has_long_messages() && self.rng.chance(800_000);
+        let read = |number| match is_long {
+            true => encoded(&LongRead { number, session: own, padding: [0; 4] }),
+            false => encoded(&Read { number, session: own }),
+        };
+        let messages: Vec<_> = numbers.clone().map(read).collect();
+        let asks: Vec<_> = messages
+            .iter()
+            .map(|(kind, payload)| Tell { set, key: self.rng.below(KEYS), kind: *kind, payload })
             .collect();
         let answers = if let [ask] = asks[..] {
-            vec![session.ask(set, ask.key, ask.kind, ask.payload, ASK_LIMIT).await.map(|reply| reply.message())]
+            vec![
+                session
+                    .ask(set, ask.key, ask.kind, ask.payload, ASK_LIMIT)
+                    .await
+                    .map(|reply| seen(reply.message(), reply.message())),
+            ]
         } else {
             self.cluster.counts.op("batches of asks");
             let replies = session.ask_many(&asks, ASK_LIMIT).await;
-            replies.iter().map(|end| end.map(|reply| reply.message()).map_err(Clone::clone)).collect()
+            replies
+                .iter()
+                .map(|end| end.map(|reply| seen(reply.message(), reply.message())).map_err(Clone::clone))
+                .collect()
         };
         let took_ns = self.cluster.world.core.now_ns() - began_ns;
         if took_ns > ASK_LIMIT.as_nanos() as u64 + ASK_GRACE_NS {
@@ -349,6 +391,17 @@ impl Teller {
             Err(AskError::Failed { .. }) => "asks failed",
         });
     }
+}
+
+/// The kind and the payload of a message.
+pub(crate) fn encoded<M: AnyMessage>(message: &M) -> (u16, Vec<u8>) {
+    (M::DESCRIPTOR.kind, message.with_payload(<[u8]>::to_vec))
+}
+
+/// What either reply of a sink says, unless it is torn.
+fn seen(short: Option<Seen>, long: Option<LongSeen>) -> Option<Seen> {
+    let whole = long.filter(|long| long.handled == [long.handled[0]; 5]);
+    short.or(whole.map(|long| Seen { handled: long.handled[0] }))
 }
 
 fn told(error: &TellError) -> String {

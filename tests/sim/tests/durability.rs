@@ -79,6 +79,15 @@ fn full_seeds_bulk_messages_take_effect_once_through_moves_and_recoveries() {
 
 #[test]
 #[ignore = "full tier: seeds"]
+fn full_seeds_long_messages_arrive_once_and_whole_through_moves_and_recoveries() {
+    assert_recovers(&run(&plan("journal-long", 2, 8)).expect("no trace is written"));
+    let report = run(&plan("migrations-long", 2, 8)).expect("no trace is written");
+    assert_eq!(report.violation, None, "again: {}", report.command());
+    assert!(report.ops.contains_key("told"), "{:?}", report.ops);
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
 fn full_seeds_records_of_producers_take_effect_once_through_takeovers_moves_and_recoveries() {
     for (scenario, event) in [("journal-producers", "producers fenced"), ("snapshot-producers", "producers rewound")] {
         let reports = [2, 3, 4].map(|seed| run(&plan(scenario, seed, 30)).expect("no trace is written"));

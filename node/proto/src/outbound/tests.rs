@@ -461,6 +461,43 @@ fn a_bulk_message_lies_whole_in_one_frame_of_any_version_and_is_taken_back_whole
 }
 
 #[test]
+fn long_messages_stay_in_a_trunk_of_protocol_8_and_take_their_channel_out_of_an_older_one() {
+    use crate::wire::{LONG_RUNS_SINCE, TRUNK, decode_at};
+    let long = |key| message(key).split(&[1; 80]).collect::<Vec<_>>();
+    for version in [LONG_RUNS_SINCE - 1, LONG_RUNS_SINCE] {
+        let mut outbound = client(OutboundConfig::default());
+        outbound.peer_up(at_ms(0), A, version);
+        outbound.set_trunk_shards_min(2);
+        (0..2).for_each(|index| _ = outbound.enqueue(shard(index), &message(0)).expect("room"));
+        assert_eq!((sent(&mut outbound).len(), outbound.channels_in_trunks()), (2, 2));
+
+        outbound.enqueue_run(shard(0), Run::of(&[long(1), long(2)].concat())).expect("it has a channel");
+        for slot in [vec![message(3)], long(4)].concat() {
+            outbound.enqueue(shard(0), &slot).expect("room");
+        }
+        let mut frame = Vec::new();
+        assert!(outbound.poll_frame(0, &mut frame).is_some());
+        let Ok(Frame::Deliver(deliver)) = decode_at(version, &frame) else { panic!("a deliver frame") };
+        let runs = Vec::from_iter(deliver.runs().map(|run| (run.header.shard.index, run.header.count, run.stride())));
+        let slots = deliver.runs().flat_map(|run| run.envelopes(0));
+        assert!(slots.eq([long(1), long(2), vec![message(3)], long(4)].concat()));
+        if version < LONG_RUNS_SINCE {
+            assert_eq!((runs, outbound.channels_in_trunks()), (vec![(ShardIndex(0), 10, 1)], 1));
+            continue;
+        }
+        assert_eq!(runs, [(TRUNK, 6, 3), (TRUNK, 1, 1), (TRUNK, 3, 3)]);
+        assert!(decode_at(version - 1, &frame).is_err_and(|error| error.is_of_versions()));
+        let trunk = ShardId::new(SetId(1), TRUNK);
+        for (handled_through, continuations) in [(5, 0), (7, 4), (10, 2)] {
+            let ack = Answer::Ack { shard: trunk, generation: 1, accepted_through: 10, handled_through };
+            outbound.handle_answer(at_ms(1), A, &ack);
+            assert_eq!(outbound.take_handled_continuations(), continuations);
+        }
+        assert_eq!((outbound.stats().handled, outbound.stats().impossible_answers), (10, 1));
+    }
+}
+
+#[test]
 fn a_stored_bulk_message_is_read_and_written_alike() {
     let stored = include_bytes!("../../../../tests/fixtures/bulk/slots.bin");
     let stored: Vec<Envelope> = stored.chunks(64).map(bytemuck::pod_read_unaligned).collect();

@@ -19,6 +19,15 @@ pub struct Deposit {
     pub number: u64,
 }
 
+/// The same in three slots.
+#[message]
+pub struct LongDeposit {
+    /// From 1, for each key.
+    pub number: u64,
+    /// The same again. The relay keeps the last, so a torn message is out of order.
+    pub copies: [u64; 9],
+}
+
 /// A client's ask, which changes the state too.
 #[message]
 pub struct Audit {
@@ -82,6 +91,12 @@ impl Relay {
         }
     }
 
+    fn on_long_deposit(&mut self, m: &LongDeposit, ctx: &mut Ctx) {
+        self.told = m.copies[8];
+        self.forwarded += 1;
+        ctx.tell(Sink::at(ctx.key()), &Forward { number: self.forwarded });
+    }
+
     fn on_audit(&mut self, m: &Audit, ctx: &mut Ctx) {
         self.asked = m.number;
         ctx.reply(&Totals { told: self.told, open: (self.forwarded - self.echoed) + (self.armed - self.fired) });
@@ -114,7 +129,7 @@ impl Sink {
 fn observed(state: &mut [u8], incoming: &Envelope, ctx: &mut Ctx<'_>) -> Result<(), Fault> {
     fail_if_broken();
     let (hop, stream, field) = match incoming.kind {
-        Deposit::KIND => (Hop::Relay, Stream::Tells, 0),
+        Deposit::KIND | LongDeposit::KIND => (Hop::Relay, Stream::Tells, 0),
         Audit::KIND => (Hop::Relay, Stream::Asks, 1),
         Echo::KIND => (Hop::Relay, Stream::Echoes, 2),
         Alarm::KIND => (Hop::Relay, Stream::Timers, 3),

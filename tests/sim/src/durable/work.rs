@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use ringfleet_abi::{KeySpace, SetId, ShardIndex, Verdict};
 use ringfleet_actor::Message;
-use ringfleet_client::{AskError, Client, RefusedReason, Session};
+use ringfleet_client::{AskError, Client, RefusedReason, Session, Tell};
 use ringfleet_env::Env;
 use ringfleet_proto::control::Durability;
 use ringfleet_proto::control::durability::RecoveryPolicy;
 use ringfleet_store::Store;
 
-use super::actors::{Audit, Deposit, Totals};
+use super::actors::{Audit, Deposit, LongDeposit, Totals};
 use super::keys::Namer;
 use super::packages::Counter;
 use super::producers::Feeder;
@@ -26,6 +26,7 @@ use crate::cluster::{Cluster, SHARDS};
 use crate::exec::{HostId, WORLD, lock};
 use crate::observe::Checks;
 use crate::rng::Rng;
+use crate::work::{LONG_SHARES, encoded};
 use crate::world::client;
 
 /// Short, so that many faults meet a cut, and many recoveries a delta.
@@ -111,12 +112,36 @@ impl Depositor {
     async fn tell_all(&self, mut rng: Rng) -> Result<Vec<u64>, Violation> {
         let mut told = vec![0; KEYS as usize];
         while self.cluster.is_working() {
-            for _ in 0..rng.between(1, self.cluster.scenario.burst) {
-                self.tell(rng.index(told.len()), &mut told).await?;
+            let count = rng.between(1, self.cluster.scenario.burst);
+            if self.cluster.scenario.has_long_messages() {
+                self.tell_batch(count, &mut rng, &mut told).await?;
+            } else {
+                for _ in 0..count {
+                    self.tell(rng.index(told.len()), &mut told).await?;
+                }
             }
             self.pause(&mut rng).await;
         }
         Ok(told)
+    }
+
+    /// Tells so many messages in one call, of which all, a few or some are long.
+    async fn tell_batch(&self, count: u64, rng: &mut Rng, told: &mut [u64]) -> Result<(), Violation> {
+        let (long_share, mut messages) = (*rng.pick(&LONG_SHARES), Vec::new());
+        for _ in 0..count {
+            let at = rng.index(told.len());
+            told[at] += 1;
+            let (key, number) = (self.keys.start + at as u64, told[at]);
+            self.cluster.counts.op("told");
+            messages.push(match rng.chance(long_share) {
+                true => (key, encoded(&LongDeposit { number, copies: [number; 9] })),
+                false => (key, encoded(&Deposit { number })),
+            });
+        }
+        let set = self.relays;
+        let tells: Vec<_> =
+            messages.iter().map(|(key, (kind, payload))| Tell { set, key: *key, kind: *kind, payload }).collect();
+        self.session.tell_many(&tells).await.map_err(|error| format!("C5: a tell to a durable set failed: {error}"))
     }
 
     async fn tell(&self, at: usize, told: &mut [u64]) -> Result<(), Violation> {

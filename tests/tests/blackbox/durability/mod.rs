@@ -9,6 +9,7 @@ mod encryption;
 mod event_time;
 mod full_shards;
 mod kills;
+mod long_runs;
 mod methods;
 mod minio;
 mod producers;

@@ -83,6 +83,50 @@ fn a_message_that_is_rejected_behind_a_refusal_counts_as_done() {
     assert_eq!((ledger.client_in, ledger.ingress_done, ledger.taken_back), (6, 3, 3), "C7");
 }
 
+fn long_tells(session: u32) -> Vec<Envelope> {
+    tells(session).into_iter().flat_map(|tell| tell.split(&[tell.payload[0]; 70]).collect::<Vec<_>>()).collect()
+}
+
+#[test]
+fn a_long_run_is_passed_on_by_reference_and_checked_as_a_short_one_is() {
+    assert_eq!(through(LINK, &packed(&CLIENT, &long_tells(77))), (long_tells(SESSION.0), 18));
+    let mut forged = long_tells(77);
+    forged[6..9].iter_mut().for_each(|slot| slot.from_key = 78 << 32);
+    assert_eq!(through(LINK, &packed(&CLIENT, &forged)), (long_tells(SESSION.0), 0));
+
+    let mut stray = long_tells(SESSION.0);
+    let other = (0..).find(|key| shard_of(ActorId::new(SetId(1), *key)) != shard()).expect("another shard");
+    stray[6..9].iter_mut().for_each(|slot| slot.to_key = other);
+    let frame = packed(&CLIENT, &stray);
+    stray[6..9].iter_mut().for_each(|slot| slot.to_set = SetId::NONE.0);
+    assert_eq!(through(LINK, &frame), (stray, 18));
+}
+
+#[test]
+fn a_long_run_that_is_new_from_the_middle_of_a_message_gives_no_worker_a_part_of_it() {
+    let mut rig = Rig::new();
+    for slots in [&tells(SESSION.0)[..4], &long_tells(SESSION.0)] {
+        rig.proto.handle_frame(at_ms(1), LINK, Lane::Data, &packed(&CLIENT, slots)).expect("well formed");
+    }
+    assert_eq!(rig.ingress(), [&tells(SESSION.0)[..4], &long_tells(SESSION.0)[6..]].concat());
+}
+
+#[test]
+fn all_slots_of_a_long_message_that_is_rejected_behind_a_refusal_count_as_done() {
+    let mut rig = Rig::new();
+    let frame = packed(&CLIENT, &long_tells(SESSION.0)[..6]);
+    rig.proto.handle_frame(at_ms(1), LINK, Lane::Data, &frame).expect("well formed");
+    let (ingress, worker) = (rig.ingress(), shard().index.0 % 2);
+    let verdicts = [(Verdict::Busy, 0), (Verdict::BadMessage, 3)].map(|(verdict, position)| {
+        let body = VerdictBody { position, fault: 0, worker, kind: 3 };
+        Envelope::verdict(&ingress[position as usize], verdict, body, Hlc(1))
+    });
+    rig.proto.handle_egress(at_ms(2), DEVICE, &verdicts);
+    rig.proto.handle_ingress_done(at_ms(2), DEVICE, WorkerIndex(worker), 6);
+    let ledger = rig.proto.ledger();
+    assert_eq!((ledger.client_in, ledger.ingress_done, ledger.taken_back), (6, 3, 3), "C7");
+}
+
 #[test]
 fn a_stalled_worker_does_not_hold_a_frame_for_each_short_run() {
     let device = DeviceConfig { workers: 2, members: 1, ingress_capacity: 4096, sets_max: usize::MAX };
