@@ -168,16 +168,10 @@ impl Agent {
             if self.membership.end.borrow().is_some() {
                 break Ended::Fenced;
             }
-            let mut progress = self.turn();
-            if self.fenced {
-                break Ended::Fenced;
-            }
-            let Self { devices, proto, packages, tables, spans, .. } = &mut self;
-            match devices.supervise(&mut Listeners { proto, packages, tables, spans }) {
-                Ok(has_changed) => progress |= has_changed,
+            let progress = match self.work() {
+                Ok(progress) => progress,
                 Err(ended) => break ended,
-            }
-            self.take_snapshot(progress);
+            };
             if progress {
                 // Dropping the sender stops the agent too.
                 if !matches!(stop.try_recv(), Err(oneshot::error::TryRecvError::Empty)) {
@@ -208,6 +202,21 @@ impl Agent {
             self.serve_last_publishes().await;
         }
         self.finish(ended).await
+    }
+
+    /// All that the loop does between two waits. Returns whether anything happened.
+    // `tests/peers/message_cost.py` finds the loop's instructions by this name.
+    #[inline(never)]
+    fn work(&mut self) -> Result<bool, Ended> {
+        let mut progress = self.turn();
+        if self.fenced {
+            return Err(Ended::Fenced);
+        }
+        let Self { devices, proto, packages, tables, spans, .. } = self;
+        progress |= devices.supervise(&mut Listeners { proto, packages, tables, spans })?;
+        self.take_snapshot(progress);
+        self.shared.worked_until(self.env.monotonic_ns());
+        Ok(progress)
     }
 
     /// The task that drains this incarnation while the loop runs.
@@ -312,7 +321,12 @@ impl Agent {
         while let Some(action) = self.proto.poll_action(now) {
             progress = true;
             match action {
-                Action::Send { link, lane, frame } => self.connections.send(now, link, lane, frame, &mut self.proto),
+                Action::Send { link, lane, frame } => {
+                    self.connections.send(now, link, &mut self.proto, |link| link.send(lane, frame))
+                }
+                Action::SendRows { link, rows } => {
+                    self.connections.send(now, link, &mut self.proto, |link| link.send_rows(rows))
+                }
                 Action::Connect { node, incarnation, addr } => self.connections.dial(node, incarnation, addr),
                 Action::Close { link, reason } => self.connections.close(link, reason.name()),
                 Action::Device { device, control } => {

@@ -8,6 +8,7 @@
 //!
 //! * The loop takes a data frame only when the protocol has room for it ([`ringfleet_node_core::NodeProto::can_read_data`]); the reader
 //!   has at most [`DATA_FRAMES_AHEAD`] frames in hand and then stops reading, so the transport stops the sender (C9).
+//! * The reader of data and its writer do the work for each message of a trunk ([`FrameReader`], [`TrunkRows`]), so that the loop has none.
 //! * A peer that does not read what it is sent is closed once `WRITE_BYTES_MAX` wait for it (C9).
 //! * There are at most [`NODE_LINKS_MAX`] links that nodes have made and [`LinksConfig::clients_max`] of clients; one more is refused with
 //!   the reason, and counted (C9). Each session has one link to a node at a time, so this bounds the sessions that talk to it, too.
@@ -34,10 +35,12 @@ use ringfleet_env::{Env, TaskHandle};
 use ringfleet_link::{
     Alpn, Connection, Endpoint, Expect, Lanes, Role, StripedLanes, StripedReceiver, StripedSender, Striper, Striping,
 };
+use ringfleet_node_core::{FrameReader, ReadFrame};
 use ringfleet_proto::{
     Lane, LinkId, PeerIdentity,
     control::tenants::{Scope, split_session_owner},
     control::{Failure, NodeView, RefusalCode, Verb, allowed, credentials::Credential},
+    outbound::TrunkRows,
     wire::{self, Frame, Hello, Versions, streams::STREAMS_SINCE, transfer::PIECES_SINCE},
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -95,7 +98,7 @@ pub struct Link {
     /// What its client may reach.
     pub scope: Scope,
     /// Data frames that have arrived.
-    pub data: mpsc::Receiver<Bytes>,
+    pub data: mpsc::Receiver<ReadFrame>,
     connection: Connection,
     /// By lane. On a link without a bulk lane, that is the writer of answers.
     writers: [Arc<WriteQueue>; 3],
@@ -115,7 +118,13 @@ impl Link {
     /// Queues a frame; `false` if so much waits already that the peer does not read.
     #[must_use]
     pub fn send(&self, lane: Lane, frame: Vec<u8>) -> bool {
-        self.writers[lane as usize].push(frame)
+        self.writers[lane as usize].push(Outgoing::Frame(frame))
+    }
+
+    /// The same for the frames of a trunk's rows.
+    #[must_use]
+    pub fn send_rows(&self, rows: Box<TrunkRows>) -> bool {
+        self.writers[Lane::Data as usize].push(Outgoing::Rows(rows.bytes(), rows))
     }
 
     /// Moves written buffers to `into`, for reuse.
@@ -136,9 +145,25 @@ impl Link {
     }
 }
 
+#[derive(Debug)]
+enum Outgoing {
+    Frame(Vec<u8>),
+    /// With about the length of their frames.
+    Rows(usize, Box<TrunkRows>),
+}
+
+impl Outgoing {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Frame(frame) => frame.len(),
+            Self::Rows(bytes, _) => *bytes,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Queued {
-    frames: VecDeque<Vec<u8>>,
+    frames: VecDeque<Outgoing>,
     /// Of the frames above and of those that are being written.
     bytes: usize,
     spares: Vec<Vec<u8>>,
@@ -159,12 +184,12 @@ impl WriteQueue {
         self.queued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, frame: Vec<u8>) -> bool {
+    fn push(&self, frame: Outgoing) -> bool {
         let mut queued = self.lock();
-        if queued.bytes + frame.len() > WRITE_BYTES_MAX {
+        if queued.bytes + frame.bytes() > WRITE_BYTES_MAX {
             return false;
         }
-        queued.bytes += frame.len();
+        queued.bytes += frame.bytes();
         queued.frames.push_back(frame);
         drop(queued);
         if self.waiting.swap(false, Ordering::AcqRel) {
@@ -189,13 +214,15 @@ impl WriteQueue {
                 notified.await;
                 continue;
             }
-            let bytes: usize = batch.iter().map(Vec::len).sum();
+            let bytes: usize = batch.iter().map(Outgoing::bytes).sum();
             for frame in batch.drain(..) {
-                // Windows count lengths, so a buffer that is mostly empty is not lent (C9).
-                let queued = if frame.len() >= LEND_BYTES_MIN.max(frame.capacity() / 4) {
-                    sender.queue_bytes(Bytes::from_owner(Lent { frame, owner: self.clone() }))
-                } else {
-                    sender.queue(&frame).inspect(|()| copied.push(frame))
+                let queued = match frame {
+                    Outgoing::Rows(_, mut rows) => rows.try_for_each(|frame| sender.queue_bytes(frame.into())),
+                    // Windows count lengths, so a buffer that is mostly empty is not lent (C9).
+                    Outgoing::Frame(frame) if frame.len() >= LEND_BYTES_MIN.max(frame.capacity() / 4) => {
+                        sender.queue_bytes(Bytes::from_owner(Lent { frame, owner: self.clone() }))
+                    }
+                    Outgoing::Frame(frame) => sender.queue(&frame).inspect(|()| copied.push(frame)),
                 };
                 if let Err(error) = queued {
                     return error.to_string();
@@ -562,7 +589,7 @@ impl Links {
         let credential = gate::credential(&connection);
         let payers =
             scope.iter().flat_map(|it| [Payer::Holder(credential.holder.clone()), Payer::Tenant(it.tenant.clone())]);
-        let read = self.clone().read(id, payers.collect(), data_in, answers_in, data_tx);
+        let read = self.clone().read(id, FrameReader::new(version), payers.collect(), data_in, answers_in, data_tx);
         let write_data = writers[Lane::Data as usize].clone().write(data_out);
         let write_answers = writers[Lane::Answers as usize].clone().write(answers_out);
         let watch = {
@@ -601,10 +628,11 @@ impl Links {
     async fn read(
         self,
         id: LinkId,
+        mut reader: FrameReader,
         payers: Vec<Payer>,
         mut data_in: StripedReceiver,
         answers_in: StripedReceiver,
-        data: mpsc::Sender<Bytes>,
+        data: mpsc::Sender<ReadFrame>,
     ) -> String {
         let agent = self.inner.agent.clone();
         let read_data = async {
@@ -615,7 +643,7 @@ impl Links {
                         for throttle in &mut throttles {
                             throttle.admit(&self.inner.env, &frame).await;
                         }
-                        if data.send(frame).await.is_err() {
+                        if data.send(reader.read(frame)).await.is_err() {
                             return "the loop has dropped the link".to_owned();
                         }
                         agent.notify_one();

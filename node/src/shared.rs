@@ -250,6 +250,8 @@ pub struct Shared {
     pub(crate) env: Env,
     snapshot: Mutex<Snapshot>,
     turned_at_ns: AtomicU64,
+    /// The time that the loop has spent in its turns.
+    loop_busy_ns: AtomicU64,
     /// The node drains itself before it stops.
     pub(crate) stopping: AtomicBool,
     endpoints: Mutex<Vec<LinkMonitor>>,
@@ -273,6 +275,7 @@ impl Shared {
             env: env.clone(),
             snapshot: Mutex::new(snapshot),
             turned_at_ns: AtomicU64::new(env.monotonic_ns()),
+            loop_busy_ns: AtomicU64::new(0),
             stopping: AtomicBool::new(false),
             endpoints: Mutex::default(),
             stripes: Arc::default(),
@@ -304,6 +307,12 @@ impl Shared {
         self.turned_at_ns.store(now_ns, Ordering::Relaxed);
     }
 
+    /// The loop has been busy since it last turned.
+    pub(crate) fn worked_until(&self, now_ns: u64) {
+        let busy_ns = now_ns.saturating_sub(self.turned_at_ns.load(Ordering::Relaxed));
+        self.loop_busy_ns.fetch_add(busy_ns, Ordering::Relaxed);
+    }
+
     /// Changes the snapshot.
     pub fn update(&self, change: impl FnOnce(&mut Snapshot)) {
         change(&mut self.snapshot.lock().unwrap_or_else(PoisonError::into_inner));
@@ -313,6 +322,7 @@ impl Shared {
     pub fn snapshot(&self) -> Snapshot {
         let mut snapshot = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner).clone();
         snapshot.http_refused = self.http_refused.load(Ordering::Relaxed);
+        snapshot.telemetry.loop_busy = Duration::from_nanos(self.loop_busy_ns.load(Ordering::Relaxed));
         snapshot.links_refused = [0, 1].map(|at: usize| self.links_refused[at].load(Ordering::Relaxed));
         snapshot.links_incompatible = [0, 1].map(|at: usize| self.links_incompatible[at].load(Ordering::Relaxed));
         (snapshot.stripes, snapshot.striped_frames) = (self.stripes.open(), self.stripes.frames());

@@ -26,6 +26,8 @@ pub struct Telemetry {
     /// By the device's position in the configuration.
     pub(crate) devices: BTreeMap<usize, DeviceTelemetry>,
     pub(crate) runs: RunStats,
+    /// The time that the agent's loop has spent in its turns.
+    pub(crate) loop_busy: Duration,
     /// By the agent's device.
     pub(crate) hot_keys: BTreeMap<usize, Vec<HotKey>>,
     /// By the device's position in the configuration. A restarted device counts from zero again.

@@ -118,7 +118,8 @@ fn frames_of_each_lane_arrive_in_order_and_the_end_is_told() {
             assert!(near.send(Lane::Answers, number.to_le_bytes().to_vec()));
         }
         for number in 0..2_000_u32 {
-            let frame = env.timeout(LONG, far.data.recv()).await.expect("in time").expect("the link is up");
+            let frame =
+                env.timeout(LONG, far.data.recv()).await.expect("in time").expect("the link is up").into_bytes();
             assert_eq!(frame[..], number.to_le_bytes(), "C3");
             match two.event(&env).await {
                 LinkEvent::Answers(id, frame) => {
@@ -160,7 +161,9 @@ fn a_frame_above_the_limit_of_the_protocol_ends_its_link() {
             let (near, mut far) = (one.up(&env).await, two.up(&env).await);
             assert!(near.send(lane, vec![0; FRAME_BYTES_MAX]));
             let largest = match lane {
-                Lane::Data => env.timeout(LONG, far.data.recv()).await.expect("in time").expect("the link is up"),
+                Lane::Data => {
+                    env.timeout(LONG, far.data.recv()).await.expect("in time").expect("the link is up").into_bytes()
+                }
                 Lane::Answers | Lane::Bulk => match two.event(&env).await {
                     LinkEvent::Answers(_, frame) => frame,
                     other => panic!("{other:?}"),

@@ -53,7 +53,8 @@ use ringfleet_runs::{MIXED_SHARDS_MIN, Meter};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::asks::{Asks, Sent};
-use self::linger::{Linger, Load};
+use self::linger::{Apart, Linger, Load};
+use crate::columns::Columns;
 use crate::coordinators::Coordinators;
 use crate::error::{AskError, CallError, ChannelLost, RefusedReason, TellError, UnknownReason};
 use crate::gathered::Gathered;
@@ -438,6 +439,13 @@ impl Driver {
             queued: state.slots().saturating_sub(in_flight),
             is_urgent: has_given_up || !state.waiters.is_empty() || !state.parts.is_empty(),
             shards: if self.outbound.channels_in_trunks() > 0 { MIXED_SHARDS_MIN.into() } else { self.shards.len() },
+            apart: match state.columns.last().map(|last| &last.columns) {
+                // The flag is down while a flush waits.
+                Some(Columns::Gathered(rows)) if state.has_unflushed_tells => {
+                    rows.shards_apart().map(|shards| Apart { messages: rows.len(), shards })
+                }
+                _ => None,
+            },
         };
         if let Some(until) = self.linger.until(now, load) {
             return Some(until);

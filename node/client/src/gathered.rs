@@ -1,7 +1,7 @@
 //! Batches that are too short for long runs, gathered as columns until the driver sorts them together (C3).
 
 use ringfleet_abi::{ActorKey, Envelope};
-use ringfleet_runs::{Bundle, Rows, Sharding};
+use ringfleet_runs::{Bundle, MIXED_SHARDS_MIN, Rows, Sharding};
 
 use crate::session::SetRoute;
 
@@ -26,6 +26,11 @@ impl Gathered {
 
     pub(crate) fn len(&self) -> usize {
         self.keys.len()
+    }
+
+    /// The shards of its set, if that has many and they share no trunk.
+    pub(crate) fn shards_apart(&self) -> Option<u16> {
+        (!self.route.is_mixed && self.route.shards >= MIXED_SHARDS_MIN).then_some(self.route.shards)
     }
 
     pub(crate) fn is_like(&self, header: &Envelope) -> bool {

@@ -403,7 +403,14 @@ impl Session {
     /// [`FlushError`] if messages were lost or refused for their timestamp since the last flush, or the session has ended. A tell that
     /// failed in its actor is no error here: see [`Session::poll_failed`].
     pub async fn flush(&self) -> Result<(), FlushError> {
-        self.shared.lock().has_unflushed_tells = false;
+        let is_gathering = {
+            let mut state = self.shared.lock();
+            state.has_unflushed_tells = false;
+            !state.columns.is_empty()
+        };
+        if is_gathering {
+            self.shared.work.notify_one();
+        }
         loop {
             let progress = self.shared.progress.notified();
             let mut progress = std::pin::pin!(progress);

@@ -204,10 +204,15 @@ fn agent_to_agent(keys: u64) {
             sent += BATCH;
         }
         while let Some(action) = from.proto.poll_action(now) {
-            if let Action::Send { lane, frame, .. } = action {
+            let mut send = |lane, frame: Vec<u8>| {
                 frames += 1;
                 to.proto.handle_frame(NOW, LINK, lane, &frame).expect("a frame");
                 from.proto.recycle(frame);
+            };
+            match action {
+                Action::Send { lane, frame, .. } => send(lane, frame),
+                Action::SendRows { rows, .. } => rows.for_each(|frame| send(Lane::Data, frame)),
+                _ => {}
             }
         }
         to.run_device();

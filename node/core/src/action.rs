@@ -3,6 +3,7 @@
 use ringfleet_abi::{Control, DeviceIndex, Epoch, Incarnation, NodeId, ShardId};
 use ringfleet_control::migration::MigrationReport;
 use ringfleet_proto::durable::ShardImage;
+use ringfleet_proto::outbound::TrunkRows;
 use ringfleet_proto::peer::{CloseReason, Lane, LinkId};
 
 /// An effect, as data.
@@ -16,6 +17,13 @@ pub enum Action {
         lane: Lane,
         /// The frame, without a length prefix.
         frame: Vec<u8>,
+    },
+    /// Write the frames of these rows to the data lane, in order with those of [`Action::Send`].
+    SendRows {
+        /// The link to send over.
+        link: LinkId,
+        /// Making its frames copies the rows, which another thread may do.
+        rows: Box<TrunkRows>,
     },
     /// Open a data connection; report [`crate::NodeProto::link_up`] or [`crate::NodeProto::connect_failed`].
     Connect {

@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use ringfleet_runs::{Block, Buffer, Bundle, Meter, Run};
 
+use crate::reading::Ahead;
 use crate::trunks::TrunkStats;
 
 /// A smaller frame is copied, because it may be a slice of a much larger allocation.
@@ -37,15 +38,16 @@ pub(crate) struct FrameBytes<'a> {
     pub bytes: &'a [u8],
     owner: Option<&'a Bytes>,
     buffer: Option<Buffer>,
+    pub ahead: Ahead,
 }
 
 impl<'a> FrameBytes<'a> {
     pub fn borrowed(bytes: &'a [u8]) -> Self {
-        Self { bytes, owner: None, buffer: None }
+        Self { bytes, owner: None, buffer: None, ahead: Ahead::default() }
     }
 
-    pub fn shared(bytes: &'a Bytes) -> Self {
-        Self { bytes, owner: (bytes.len() >= SHARED_BYTES_MIN).then_some(bytes), buffer: None }
+    pub fn shared(bytes: &'a Bytes, ahead: Ahead) -> Self {
+        Self { bytes, owner: (bytes.len() >= SHARED_BYTES_MIN).then_some(bytes), buffer: None, ahead }
     }
 }
 
@@ -63,8 +65,8 @@ impl Buffers {
         if self.meter.is_held_elsewhere() { run.copied() } else { run }
     }
 
-    pub fn watch_run(&self, run: &Run) {
-        self.meter.watch(run.buffer());
+    pub fn watch_buffer(&self, buffer: &Buffer) {
+        self.meter.watch(buffer);
     }
 
     pub fn watch(&mut self, bundle: &Bundle) {

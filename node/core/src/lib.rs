@@ -14,6 +14,7 @@
 //!
 //! | Part | Subject |
 //! |---|---|
+//! | `marks`, `reading` | What the reader of a link prepares, so that the loop has no work for each message |
 //! | `inbound` | Sequence numbers, duplicate filters and acknowledgements |
 //! | `worker_queue` | The accepted messages of one worker |
 //! | `residence` | Which shards live on which worker, and the devices' routes |
@@ -75,9 +76,11 @@ mod lease;
 mod ledger;
 pub mod limits;
 mod links;
+mod marks;
 mod migration;
 mod node;
 mod producers;
+mod reading;
 mod replies;
 mod residence;
 mod round_robin;
@@ -99,6 +102,7 @@ pub use key_texts::KeyTextStats;
 pub use ledger::{DeviceAccount, Ledger};
 pub use node::NodeProto;
 pub use producers::ProducerStats;
+pub use reading::{FrameReader, ReadFrame};
 pub use round_robin::RoundRobin;
 pub use scans::ShardRows;
 pub use topics::{Stall, TopicStats};

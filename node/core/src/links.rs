@@ -12,13 +12,13 @@ use ringfleet_proto::map::IdMap;
 use ringfleet_proto::now::{NS_PER_MS, Now};
 use ringfleet_proto::peer::{LinkId, PeerIdentity};
 use ringfleet_proto::wire::PROTOCOL_MIN;
-use ringfleet_proto::wire::producers::Marks;
 
 use crate::action::Action;
 use crate::borders::{Borders, ClientScope};
 use crate::effects::Effects;
 use crate::error::ProtocolError;
 use crate::limits::{CONNECT_MS_FIRST, CONNECT_MS_MAX, HELD_FRAMES_MAX, VIEW_WAIT_MS_MAX};
+use crate::marks::FrameMarks;
 
 #[derive(Debug)]
 pub(crate) struct Link {
@@ -37,7 +37,7 @@ pub(crate) struct Link {
     /// A begun frame of replies.
     pub replies: Vec<u8>,
     /// The marks of the next frame of messages, if that frame is a producer's.
-    pub marks: Option<Marks>,
+    pub marks: Option<FrameMarks>,
 }
 
 impl Link {

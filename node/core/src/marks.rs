@@ -127,7 +127,10 @@ impl From<Marks> for FrameMarks {
             let (ascending, records) = next.map_or((0, 0), |next| {
                 let is_ascending = next.partition == partition && next.position >= position;
                 let differs = (next.partition, next.position) != (partition, position);
-                (if is_ascending { next.ascending.saturating_add(1) } else { 0 }, next.records.wrapping_add(differs.into()))
+                (
+                    if is_ascending { next.ascending.saturating_add(1) } else { 0 },
+                    next.records.wrapping_add(differs.into()),
+                )
             });
             *into = next.insert(Indexed { position, partition, ascending, records }).to_bytes();
         }

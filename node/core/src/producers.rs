@@ -6,17 +6,20 @@
 //! ```
 //! A record below the shard's position is a repeat: it is acknowledged in its turn, and no worker sees it.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, VecDeque};
 
 use ringfleet_abi::hash::fnv1a16;
 use ringfleet_abi::{DeadLetters, DeadReason, Epoch, SessionId, SetId, ShardId};
 use ringfleet_control::NodeView;
+use ringfleet_proto::map::IdMap;
 use ringfleet_proto::peer::Source;
 use ringfleet_proto::producer::{Entry, FEED_NAME, Positions, RESERVED_FROM, Table};
 use ringfleet_proto::wire::RunHeader;
-use ringfleet_proto::wire::producers::{Mark, Status, read_mark};
+use ringfleet_proto::wire::producers::Status;
 
 use crate::inbound::{FilterId, Inbound};
+use crate::marks::{SlotMarks, Stretch};
 use crate::residence::{Resident, keeps_state};
 use crate::worker_queue::{QueuedRun, RunKind};
 
@@ -42,16 +45,49 @@ pub struct ProducerStats {
 pub(crate) struct ProducerMarks<'a> {
     pub name: &'a str,
     /// `None` if the producer sent too few.
-    pub marks: Option<&'a [Mark]>,
+    pub marks: Option<&'a SlotMarks>,
 }
 
-/// The marks of one channel's accepted messages. Those at the end may have been taken back.
+/// The marks of one channel's accepted messages. Those at the end may have been taken back. Without any, it only saves
+/// the channel's next run its allocations.
 #[derive(Debug)]
 struct Accepted {
     name: String,
     filter: FilterId,
     first_seq: u64,
-    marks: VecDeque<Mark>,
+    /// By run, none of them empty.
+    marks: VecDeque<SlotMarks>,
+    slots: usize,
+}
+
+impl Accepted {
+    fn is_of(&self, filter: FilterId) -> bool {
+        self.filter == filter && self.slots > 0
+    }
+
+    fn truncate(&mut self, slots: usize) {
+        while self.slots > slots
+            && let Some(mut last) = self.marks.pop_back()
+        {
+            self.slots -= last.len();
+            if self.slots < slots {
+                last.truncate(slots - self.slots);
+                self.slots = slots;
+                self.marks.push_back(last);
+            }
+        }
+    }
+
+    /// Takes the marks of the oldest run out, as far as they lie before this sequence number.
+    fn pop_before(&mut self, end_seq: u64) -> Option<SlotMarks> {
+        let most = end_seq.checked_sub(self.first_seq).filter(|&most| most > 0)? as usize;
+        let marks = match self.marks.pop_front_if(|first| first.len() <= most) {
+            None => self.marks.front_mut()?.split_off(most)?,
+            Some(first) => first,
+        };
+        (self.first_seq, self.slots) = (self.first_seq + marks.len() as u64, self.slots - marks.len());
+        Some(marks)
+    }
 }
 
 #[derive(Debug)]
@@ -64,7 +100,9 @@ struct ShardProducers {
 
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
-    shards: BTreeMap<ShardId, ShardProducers>,
+    shards: IdMap<ShardId, ShardProducers>,
+    /// [`ProducerStats::names`], until a table gains or loses a name.
+    names: OnceCell<BTreeMap<u16, u64>>,
     /// When a handler of each set last faulted on a watermark. A device sends no NACK for the copies of a broadcast.
     watermark_faults: BTreeMap<SetId, u64>,
     records: u64,
@@ -80,6 +118,7 @@ impl Producers {
 
     /// Takes the table of a shard that arrives or recovers.
     pub fn replace(&mut self, shard: ShardId, epoch: Epoch, table: Table) {
+        self.names.take();
         self.shards.remove(&shard);
         if !table.entries().is_empty() {
             self.shards.insert(shard, ShardProducers { table, epoch, accepted: Vec::new() });
@@ -88,6 +127,7 @@ impl Producers {
 
     /// Drops the tables of shards that have left incarnation `own`, or go back to a checkpoint.
     pub fn handle_view(&mut self, view: &NodeView, own: u64) {
+        self.names.take();
         self.shards.retain(|&shard, kept| keeps_state(view, own, shard, kept.epoch));
         self.watermark_faults.retain(|set, _| view.sets.iter().any(|it| it.set == set.0));
     }
@@ -131,16 +171,10 @@ impl Producers {
     /// Whether the shard has applied the record of each envelope of a run. `None` if it has applied none from the `skip`-th on.
     pub fn repeats(&self, shard: ShardId, producer: ProducerMarks<'_>, skip: usize) -> Option<Vec<bool>> {
         let (marks, positions) = (producer.marks?, &self.shards.get(&shard)?.table.entry(producer.name)?.positions);
-        let mut looked_up = None;
-        let mut is_applied = |mark: &Mark| {
-            let (partition, position) = read_mark(mark);
-            let next = match looked_up {
-                Some((last, next)) if last == partition => next,
-                _ => looked_up.insert((partition, positions.get(&partition).copied().unwrap_or(0))).1,
-            };
-            position < next
-        };
-        marks[skip..].iter().any(&mut is_applied).then(|| marks.iter().map(is_applied).collect())
+        let is_applied =
+            |(partition, position): (u32, u64)| positions.get(&partition).is_some_and(|&next| position < next);
+        let has_repeats = marks.stretches(skip).any(|stretch| is_applied((stretch.partition, stretch.first)));
+        has_repeats.then(|| marks.iter().map(is_applied).collect())
     }
 
     /// Keeps the marks of a run that was accepted from its `skip`-th envelope on.
@@ -148,47 +182,50 @@ impl Producers {
         let Some((kept, marks)) = self.shards.get_mut(&run.shard).zip(producer.marks) else { return };
         let first_seq = run.first_seq + u64::from(skip);
         let at = kept.accepted.iter().position(|it| it.filter == filter).unwrap_or_else(|| {
-            kept.accepted.push(Accepted { name: producer.name.to_owned(), filter, first_seq, marks: VecDeque::new() });
+            kept.accepted.push(Accepted { name: String::new(), filter, first_seq, marks: VecDeque::new(), slots: 0 });
             kept.accepted.len() - 1
         });
-        let accepted = &mut kept.accepted[at];
-        accepted.marks.truncate(first_seq.saturating_sub(accepted.first_seq) as usize);
-        accepted.marks.extend(&marks[skip as usize..]);
+        let (accepted, marks) = (&mut kept.accepted[at], marks.skipping(skip as usize));
+        accepted.truncate(first_seq.saturating_sub(accepted.first_seq) as usize);
+        if accepted.slots == 0 {
+            producer.name.clone_into(&mut accepted.name);
+            accepted.first_seq = first_seq;
+        }
+        accepted.slots += marks.len();
+        accepted.marks.push_back(marks);
+    }
+
+    /// Copies the marks that wait out of their frames.
+    pub fn release_buffers(&mut self) {
+        let accepted = self.shards.values_mut().flat_map(|kept| &mut kept.accepted);
+        accepted.flat_map(|accepted| &mut accepted.marks).for_each(SlotMarks::detach);
     }
 
     /// Whether a channel's accepted messages are a producer's records.
     pub fn has_records(&self, shard: ShardId, filter: FilterId) -> bool {
-        self.shards.get(&shard).is_some_and(|kept| kept.accepted.iter().any(|it| it.filter == filter))
+        self.shards.get(&shard).is_some_and(|kept| kept.accepted.iter().any(|it| it.is_of(filter)))
     }
 
     /// Raises the positions by the first `executed` envelopes of a finished run. Returns the change, if the run is a producer's.
     pub fn apply(&mut self, shard: ShardId, run: &QueuedRun, executed: u64) -> Option<Entry> {
         let kept = self.shards.get_mut(&shard)?;
-        let at = kept.accepted.iter().position(|it| it.filter == run.filter)?;
-        let accepted = &mut kept.accepted[at];
-        let count = accepted.marks.len().min((run.first_seq + executed).saturating_sub(accepted.first_seq) as usize);
-        accepted.first_seq += count as u64;
-        let (mut marks, mut positions) = (accepted.marks.drain(..count).peekable(), Positions::new());
+        let accepted = kept.accepted.iter_mut().find(|it| it.is_of(run.filter))?;
         let counter = if run.kind == RunKind::Repeats { &mut self.repeats } else { &mut self.records };
-        while let Some(mark) = marks.next() {
-            // The slots of a long message have the same mark.
-            *counter += u64::from(marks.peek() != Some(&mark));
-            let (partition, position) = read_mark(&mark);
-            if marks.peek().is_none_or(|next| read_mark(next).0 != partition) {
-                positions.insert(partition, position.saturating_add(1));
+        let mut positions = Positions::new();
+        while let Some(marks) = accepted.pop_before(run.first_seq + executed) {
+            *counter += marks.records();
+            for Stretch { partition, last, .. } in marks.stretches(0) {
+                positions.insert(partition, last.saturating_add(1));
             }
         }
-        drop(marks);
         let change = kept.table.entry(&accepted.name).map(|entry| entry.with_positions(positions));
-        if accepted.marks.is_empty() {
-            kept.accepted.swap_remove(at);
-        }
         change.inspect(|change| _ = kept.table.merge(change))
     }
 
     /// Gives a name to a new holder, and fences the earlier one. Returns the entry once no message of an earlier holder
     /// can change it.
     pub fn claim(&mut self, resident: &Resident, claim: &Entry, inbound: &Inbound) -> Result<Entry, Status> {
+        self.names.take();
         let fresh = || ShardProducers { table: Table::default(), epoch: resident.epoch, accepted: Vec::new() };
         let kept = self.shards.entry(resident.shard).or_insert_with(fresh);
         if kept.table.entry(&claim.name).is_some_and(|entry| entry.holder > claim.holder) {
@@ -197,7 +234,7 @@ impl Producers {
         let fence = Entry { name: claim.name.clone(), holder: claim.holder, ..Entry::default() };
         kept.table.merge(&fence).ok_or(Status::Full)?;
         let is_running = |it: &Accepted| inbound.position(it.filter).is_some_and(|(.., next)| it.first_seq < next);
-        kept.accepted.retain(|it| it.name != claim.name || is_running(it));
+        kept.accepted.retain(|it| it.slots > 0 && (it.name != claim.name || is_running(it)));
         if kept.accepted.iter().any(|it| it.name == claim.name) {
             return Err(Status::Retry);
         }
@@ -236,12 +273,18 @@ impl Producers {
     /// The producers' names, and the counts of their records.
     #[must_use]
     pub fn stats(&self) -> ProducerStats {
-        let Producers { ref shards, records, repeats, fenced, .. } = *self;
-        let mut names = BTreeMap::new();
-        for (shard, kept) in shards.iter().filter(|(_, it)| it.table.entries().iter().any(|it| it.name != FEED_NAME)) {
-            let most: &mut u64 = names.entry(shard.set.0).or_default();
-            *most = (*most).max(kept.table.entries().iter().filter(|entry| !entry.is_forgotten).count() as u64);
-        }
+        let Producers { records, repeats, fenced, .. } = *self;
+        let count_names = || {
+            let mut names = BTreeMap::new();
+            for (shard, kept) in
+                self.shards.iter().filter(|(_, it)| it.table.entries().iter().any(|it| it.name != FEED_NAME))
+            {
+                let most: &mut u64 = names.entry(shard.set.0).or_default();
+                *most = (*most).max(kept.table.entries().iter().filter(|entry| !entry.is_forgotten).count() as u64);
+            }
+            names
+        };
+        let names = self.names.get_or_init(count_names).clone();
         ProducerStats { names, records, repeats, fenced }
     }
 }

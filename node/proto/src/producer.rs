@@ -154,12 +154,14 @@ impl Table {
 
     /// Applies a change, and returns the entry. `None` if the name is new and there is no room.
     pub fn merge(&mut self, change: &Entry) -> Option<&Entry> {
-        if self.find(&change.name).is_err() && self.entries.len() >= NAMES_MAX {
+        let mut found = self.find(&change.name);
+        if found.is_err() && self.entries.len() >= NAMES_MAX {
             let forgotten = self.entries.iter().enumerate().filter(|(_, entry)| entry.is_forgotten);
             let (oldest, _) = forgotten.min_by_key(|(_, entry)| entry.holder)?;
             self.entries.remove(oldest);
+            found = self.find(&change.name);
         }
-        let at = self.find(&change.name).unwrap_or_else(|at| {
+        let at = found.unwrap_or_else(|at| {
             self.entries.insert(at, Entry { name: change.name.clone(), ..Entry::default() });
             at
         });

@@ -16,7 +16,7 @@ use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::{Envelope, Flags, SessionId, SetId, ShardId};
 
 use crate::long::FOLLOWING_BITS;
-use crate::{Block, Buffer, Column, Layout, Run, Sorter, begins_long, is_simple};
+use crate::{Block, Buffer, Column, Divided, Layout, Run, Sorter, begins_long, is_simple};
 
 /// The kind of a marker. No status has this code.
 const KIND_BUNDLE: u16 = u16::MAX;
@@ -100,6 +100,8 @@ pub struct Bundle {
     pub runs: Vec<(Destination, Run)>,
     /// The slots of all runs.
     pub messages: usize,
+    /// What a [`Divider`](crate::Divider) has made of each run for a [`Destination::Set`], or nothing.
+    pub divided: Vec<Divided>,
 }
 
 impl Bundle {
@@ -154,7 +156,7 @@ impl Bundle {
             return Self::with_long(&block, &ranges);
         }
         let runs = ranges.into_iter().map(|(to, range)| (to, Run::new(&buffer, &block, range))).collect();
-        Some(Self { buffer: buffer.clone(), runs, messages })
+        Some(Self { buffer: buffer.clone(), runs, messages, divided: Vec::new() })
     }
 
     /// Packs a GPU's slots anew. `ranges` covers them in order.

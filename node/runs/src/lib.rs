@@ -6,13 +6,14 @@
 //! ```
 //!
 //! Only the two ends expand single messages. Everything between them moves [`Run`]s, which are descriptors of a shared [`Buffer`].
-//! A run that mixes the shards of a set is divided by its column of keys (`mixed`). A message of several slots is one row (`long`).
+//! A run that mixes the shards of a set is divided by its column of keys (`mixed`, `division`). A message of several slots is one row (`long`).
 #![warn(unreachable_pub)]
 
 mod blocks;
 mod buffer;
 mod bundle;
 mod columns;
+mod division;
 pub mod image_buffers;
 mod keys;
 mod long;
@@ -26,6 +27,7 @@ pub use blocks::Forms;
 pub use buffer::{Buffer, Meter};
 pub use bundle::{Bundle, Destination, MIXED_SHARDS_MIN};
 pub use columns::{BASE_BYTES, Base, Block, Column, Layout, Summary, is_simple, pack};
+pub use division::{Counts, Divided, Divider, Division, Share};
 pub use keys::{ShardKeys, Sharding};
 pub use long::begins_long;
 pub use mixed::{Groups, NO_SHARD};

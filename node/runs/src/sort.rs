@@ -98,7 +98,7 @@ fn bundle(bytes: Vec<u8>, base: Base, layout: Layout, rows: usize, groups: impl 
             start = end as usize;
         }
     }
-    Bundle { buffer, runs, messages: rows * stride }
+    Bundle { buffer, runs, messages: rows * stride, divided: Vec::new() }
 }
 
 type Group = (Destination, u64, u32);
@@ -366,7 +366,7 @@ impl Sorter {
             let block = Block { base, layout, rows, bytes: &buffer.bytes()[at..] };
             (stretch.destination, Run::new(&buffer, &block, 0..block.slots()))
         });
-        Some(Bundle { runs: runs.collect(), buffer: buffer.clone(), messages: slots.len() })
+        Some(Bundle { runs: runs.collect(), buffer: buffer.clone(), messages: slots.len(), divided: Vec::new() })
     }
 
     /// As [`Sorter::sort`] if all are simple messages to one set, as one run for that set. Otherwise `None`.

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use ringfleet_abi::{Incarnation, NodeId};
-use ringfleet_node_core::{NodeProto, RoundRobin};
+use ringfleet_node_core::{NodeProto, ProtocolError, RoundRobin};
 use ringfleet_proto::{Lane, LinkId, Now};
 use tokio::sync::mpsc;
 
@@ -54,7 +53,9 @@ impl Connections {
                     link.role().into_iter().for_each(|role| proto.set_link_role(link.id, role));
                     self.links.insert(link.id, *link);
                 }
-                LinkEvent::Answers(id, frame) => self.handle_frame(now, id, Lane::Answers, &frame, proto),
+                LinkEvent::Answers(id, frame) => {
+                    self.handle_frame(id, || proto.handle_shared_frame(now, id, Lane::Answers, &frame))
+                }
                 LinkEvent::Down(id, why) => {
                     if let Some(link) = self.links.remove(&id) {
                         tracing::info!(peer = %link.peer_name, link = %id, %why, "link down");
@@ -79,18 +80,18 @@ impl Connections {
                 return false;
             }
             let Some(Ok(frame)) = self.links.get_mut(&id).map(|link| link.data.try_recv()) else { return false };
-            self.handle_frame(now, id, Lane::Data, &frame, proto);
+            self.handle_frame(id, || proto.handle_read_frame(now, id, frame));
             true
         });
         self.round_robin = round_robin;
         progress
     }
 
-    fn handle_frame(&mut self, now: Now, id: LinkId, lane: Lane, frame: &Bytes, proto: &mut NodeProto) {
+    fn handle_frame(&mut self, id: LinkId, handle: impl FnOnce() -> Result<(), ProtocolError>) {
         if !self.links.contains_key(&id) {
             return;
         }
-        if let Err(error) = proto.handle_shared_frame(now, id, lane, frame) {
+        if let Err(error) = handle() {
             let peer = self.links.get(&id).map_or("", |link| link.peer_name.as_str());
             tracing::warn!(%peer, link = %id, %error, "link closed");
             self.close(id, &error.to_string());
@@ -111,9 +112,9 @@ impl Connections {
         }
     }
 
-    /// Sends a frame. A link whose send queue is full is closed.
-    pub fn send(&mut self, now: Now, link: LinkId, lane: Lane, frame: Vec<u8>, proto: &mut NodeProto) {
-        if !self.links.get(&link).is_none_or(|link| link.send(lane, frame)) {
+    /// Lets `queue` give a link something to send. A link whose send queue is full is closed.
+    pub fn send(&mut self, now: Now, link: LinkId, proto: &mut NodeProto, queue: impl FnOnce(&Link) -> bool) {
+        if !self.links.get(&link).is_none_or(queue) {
             tracing::warn!(%link, "peer does not read what it is sent");
             self.close(link, "the peer does not read what it is sent");
             proto.link_down(now, link);

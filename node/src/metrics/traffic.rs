@@ -35,6 +35,9 @@ pub(super) fn render(page: &Page, snapshot: &Snapshot) -> Result<()> {
         running.with_label_values(&[&label]).set(gauge(workers.len() as u64));
         skew.with_label_values(&[&label]).set(device.worker_skew);
     }
+    let help = "Time in which the agent's loop, which is one thread, has not waited for work";
+    let busy = page.float_counter("ringfleet_agent_loop_busy_seconds_total", help, &[])?;
+    busy.with_label_values::<&str>(&[]).inc_by(snapshot.telemetry.loop_busy.as_secs_f64());
     render_runs(page, &snapshot.telemetry.runs)
 }
 

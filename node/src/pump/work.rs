@@ -17,7 +17,7 @@ use ringfleet_gpu::{
     helper::Helper,
     process::{GroupDevice, Member},
 };
-use ringfleet_runs::{Bundle, Queue};
+use ringfleet_runs::{Bundle, Divider, Queue};
 use tokio::sync::oneshot;
 
 use super::sync::{thread, thread_waker};
@@ -100,6 +100,7 @@ pub(super) struct Pumping {
     done_read: Vec<u64>,
     done_told: Vec<u64>,
     batch: Vec<Envelope>,
+    divider: Divider,
     /// Envelopes of the last look at egress that found any.
     egress_last: usize,
     /// The thread for ingress, once it was needed; `Some(None)` if there can be none.
@@ -144,6 +145,7 @@ impl Pumping {
             done_read: vec![0; workers],
             done_told: vec![0; workers],
             batch: vec![Envelope::default(); EGRESS_BATCH],
+            divider: Divider::default(),
             egress_last: 0,
             helper: None,
             passing: false,
@@ -394,8 +396,8 @@ impl Pumping {
         };
         let helper = self.helper.get_or_insert_with(start).as_mut()?;
         let (waiting, mut pushed) = (&mut self.ingress, 0);
-        let taken =
-            helper.join(&mut || pushed = push(waiting), || poll_egress(&mut poll, &mut self.batch, &self.shared, room));
+        let take = || poll_egress(&mut poll, &mut self.batch, &mut self.divider, &self.shared, room);
+        let taken = helper.join(&mut || pushed = push(waiting), take);
         // Until there is egress again.
         self.egress_last = 0;
         Some((pushed, taken))
@@ -422,7 +424,8 @@ impl Pumping {
 
     fn take_egress(&mut self, room: usize) -> Taken {
         self.begin_pass();
-        poll_egress(|batch, bundles| self.device.poll_sorted(batch, bundles), &mut self.batch, &self.shared, room)
+        let Self { device, batch, divider, shared, .. } = self;
+        poll_egress(|batch, bundles| device.poll_sorted(batch, bundles), batch, divider, shared, room)
     }
 
     /// Tells the agent what follows the egress that was just taken. Says whether there was anything.
@@ -526,6 +529,7 @@ struct Taken {
 fn poll_egress(
     mut poll: impl FnMut(&mut [Envelope], &mut Vec<Bundle>) -> usize,
     batch: &mut [Envelope],
+    divider: &mut Divider,
     shared: &Shared,
     room: usize,
 ) -> Taken {
@@ -533,6 +537,7 @@ fn poll_egress(
     while taken.envelopes < room && !taken.is_all {
         let count = poll(batch, &mut bundles);
         taken.is_all = count < batch.len();
+        bundles.iter_mut().for_each(|bundle| divider.divide_bundle(bundle));
         let mut tell = |event: DeviceEvent| {
             let mut from = lock(&shared.from_device);
             taken.envelopes += event.envelopes();

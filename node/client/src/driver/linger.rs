@@ -2,6 +2,9 @@
 //!
 //! Each run has a fixed cost at both ends of a link. So while more messages are unacknowledged than wait in the queue, the queue may
 //! grow for a moment, as in Nagle's algorithm. Asks and a few tells never wait, and nothing waits for an idle cluster.
+//!
+//! Without trunks, each shard of a set gets a run of every batch. So a stream to such a set is taken at intervals that grow with its
+//! shards, unless a flush waits.
 
 use std::time::Duration;
 
@@ -16,6 +19,20 @@ const LINGER: Duration = Duration::from_millis(1);
 /// The same while the window is nearly full, when only acknowledgements let the queue grow.
 const LINGER_SATURATED: Duration = Duration::from_millis(10);
 
+/// Without trunks, a stream is taken when it has so many messages for each shard.
+const MEAN_RUN_APART: usize = 32;
+/// Or after this long for each shard, which is as soon at two million messages a second.
+const INTERVAL_PER_SHARD: Duration = Duration::from_micros(16);
+/// Or after this long.
+const INTERVAL_MAX: Duration = Duration::from_millis(20);
+
+/// Tells at the end of the queue, to a set whose many shards share no trunk.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Apart {
+    pub(super) messages: usize,
+    pub(super) shards: u16,
+}
+
 /// A session's load, in slots.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
@@ -27,17 +44,35 @@ pub(super) struct Load {
     pub(super) is_urgent: bool,
     /// Of all sets.
     pub(super) shards: usize,
+    pub(super) apart: Option<Apart>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Linger {
     since: Option<Instant>,
+    /// When messages were last taken, if the session was busy then.
+    streamed_at: Option<Instant>,
 }
 
 impl Linger {
     /// Until when the queue is left alone. `None`: the caller takes it now.
     pub(super) fn until(&mut self, now: Instant, load: Load) -> Option<Instant> {
-        let Load { window, in_flight, queued, is_urgent, shards } = load;
+        let until = self.until_interval(now, load).or_else(|| self.until_acknowledged(now, load));
+        if until.is_none() && load.queued > 0 {
+            self.streamed_at = (load.in_flight + load.queued >= IN_FLIGHT_MIN).then_some(now);
+        }
+        until
+    }
+
+    fn until_interval(&self, now: Instant, load: Load) -> Option<Instant> {
+        let Apart { messages, shards } = load.apart?;
+        let until = self.streamed_at? + INTERVAL_MAX.min(INTERVAL_PER_SHARD * u32::from(shards));
+        let is_short = messages < SORTED_MAX.min(MEAN_RUN_APART * usize::from(shards)) && load.queued < load.window / 2;
+        (is_short && !load.is_urgent && now < until).then_some(until)
+    }
+
+    fn until_acknowledged(&mut self, now: Instant, load: Load) -> Option<Instant> {
+        let Load { window, in_flight, queued, is_urgent, shards, .. } = load;
         let enough = in_flight.min(SORTED_MAX.min(MEAN_RUN_ENOUGH * shards) as u64);
         let is_busy = in_flight >= IN_FLIGHT_MIN.min(window / 4) && (GATHERED_MIN as u64..enough).contains(&queued);
         let is_saturated = in_flight + queued >= window - window / 4;
@@ -52,7 +87,8 @@ impl Linger {
 mod tests {
     use super::*;
 
-    const BUSY: Load = Load { window: 65_536, in_flight: 8_000, queued: 100, is_urgent: false, shards: 256 };
+    const BUSY: Load =
+        Load { window: 65_536, in_flight: 8_000, queued: 100, is_urgent: false, shards: 256, apart: None };
 
     fn at(ms: u64) -> Instant {
         Instant::ZERO + Duration::from_millis(ms)
@@ -68,6 +104,24 @@ mod tests {
         assert_eq!(until(Load { in_flight: 1_000, ..BUSY }), None, "a cluster with little to do");
         assert_eq!(until(Load { queued: 8_000, ..BUSY }), None, "as many wait as are in flight");
         assert_eq!(until(Load { queued: 512, shards: 4, ..BUSY }), None, "the runs are long enough");
+    }
+
+    #[test]
+    fn a_stream_to_many_shards_without_trunks_is_taken_at_intervals() {
+        let apart =
+            |messages, shards| Load { in_flight: 0, queued: 4096, apart: Some(Apart { messages, shards }), ..BUSY };
+        let after = |first: Load, ms, load| {
+            let mut linger = Linger::default();
+            assert_eq!(linger.until(at(5), first), None, "the first batch");
+            linger.until(at(ms), load)
+        };
+        let stream = apart(4096, 1000);
+        assert_eq!([6, 20, 21].map(|ms| after(stream, ms, stream)), [Some(at(21)), Some(at(21)), None]);
+        assert_eq!(after(stream, 6, apart(4096, 4096)), Some(at(25)));
+        assert_eq!(after(stream, 6, apart(32_000, 1000)), None, "the runs are long enough");
+        assert_eq!(after(stream, 6, Load { is_urgent: true, ..stream }), None, "an ask");
+        assert_eq!(after(stream, 6, Load { window: 8192, ..stream }), None, "the window is half full");
+        assert_eq!(after(Load { queued: 100, ..stream }, 6, stream), None, "after a few messages");
     }
 
     #[test]

@@ -34,6 +34,7 @@ use ringfleet_abi::{Envelope, LostReason, SetId};
 use ringfleet_proto::now::Now;
 use ringfleet_proto::peer::{LinkId, Source};
 use ringfleet_proto::wire::{Deliver, DeliverHeader, Run, TRUNK};
+use ringfleet_runs::Divided;
 
 use self::refusal::Refusal;
 use crate::backlog::Backlog;
@@ -55,7 +56,6 @@ use crate::replies::{Replier, Replies};
 use crate::residence::Residence;
 use crate::telemetry::TrafficMeter;
 use crate::trunks::{RowAccounts, TrunkHandler, Trunks};
-use crate::validation::guard_trunk_rows;
 
 /// The limits that admission checks messages against.
 #[derive(Debug, Default)]
@@ -108,8 +108,8 @@ impl AdmissionHandler<'_> {
     /// Takes in a frame that need not wait for a view or a lease. Returns false if its sender is fenced.
     pub fn deliver(&mut self, link: LinkId, deliver: &Deliver<'_>, mut frame: FrameBytes<'_>) -> bool {
         let header = deliver.header;
-        let marks = self.links.get_mut(link).and_then(|link| link.marks.take());
-        let mut marks = marks.as_ref().map(|it| (it.name.as_str(), &it.marks[..]));
+        let mut marks = self.links.get_mut(link).and_then(|link| link.marks.take());
+        marks.iter().for_each(|it| self.buffers.watch_buffer(it.marks.buffer()));
         let Some(slot) = self.inbound.source(header.source, link, self.now.mono_ns) else {
             // There is no memory for another client, which must not take silence for a lost link. Nodes always find room, and so does
             // this node itself, which would not hear the answer.
@@ -122,7 +122,8 @@ impl AdmissionHandler<'_> {
         while let (rest, Some(run)) = (runs, runs.next()) {
             if run.header.shard.index == TRUNK && deliver.has_trunks() {
                 let is_allowed = fencing.is_ok() && self.check_access(sender, link, &run).is_ok();
-                self.deliver_trunk_run(sender, &header, (&run, is_allowed), &mut frame);
+                let ahead = frame.ahead.divided.pop_front();
+                self.deliver_trunk_run(sender, &header, (&run, is_allowed), ahead, &mut frame);
                 continue;
             }
             if self.trunks.attached(slot, run.header.shard).is_some() {
@@ -135,7 +136,8 @@ impl AdmissionHandler<'_> {
             }
             let refusals = run.joins.then(|| self.inbound.refusals());
             let count = run.header.count as usize;
-            let producer = marks.as_mut().map(|(name, rest)| ProducerMarks { name, marks: rest.split_off(..count) });
+            let own = marks.as_mut().and_then(|rest| rest.marks.split_off(count));
+            let producer = marks.as_ref().map(|it| ProducerMarks { name: &it.name, marks: own.as_ref() });
             if let Err(refusal) = fencing.and_then(|()| self.check_access(sender, link, &run)) {
                 self.refuse(sender, &run.header, refusal);
             } else if !self.defer_for_durability(sender, &header, &run) {
@@ -192,6 +194,7 @@ impl AdmissionHandler<'_> {
         sender: Sender,
         header: &DeliverHeader,
         (run, is_allowed): (&Run<'_>, bool),
+        ahead: Option<Divided>,
         frame: &mut FrameBytes<'_>,
     ) {
         let (set, is_client) = (run.header.shard.set, sender.source.is_client());
@@ -203,11 +206,10 @@ impl AdmissionHandler<'_> {
         let (Some(trunk), Some(block)) = (self.trunks.expecting(sender.slot, &run.header), block) else {
             return self.trunk_handler().refuse_run(sender.slot, &run.header);
         };
-        let rows =
-            guard_trunk_rows(self.buffers.share(frame, &block, 0..block.slots()), set, sender.source, run.may_ask());
+        let rows = self.buffers.share(frame, &block, 0..block.slots());
         let Self { now, config, durable, trunks, residence, inbound, effects, flow, traffic, ledger, .. } = self;
         let mut handler = TrunkHandler { now: *now, config, durable, trunks, residence, inbound, effects };
-        handler.enqueue_run(trunk, run, rows, &mut RowAccounts { flow, traffic, ledger });
+        handler.enqueue_run(trunk, run, rows, ahead, &mut RowAccounts { flow, traffic, ledger });
     }
 
     #[inline]

@@ -47,6 +47,9 @@ struct Accepted {
 impl Accepted {
     /// Moves the first `count` slots, whose sequence numbers begin at `first_seq`, without the messages that are skipped.
     fn move_executed(&mut self, first_seq: u64, count: usize, into: &mut Queue) {
+        if count == self.envelopes.len() && self.skipped.is_empty() {
+            return into.append(&mut self.envelopes);
+        }
         let mut done = 0;
         for seq in self.skipped.range(first_seq..first_seq + count as u64) {
             let at = (seq - first_seq) as usize;

@@ -9,7 +9,7 @@ use ringfleet_abi::{DeadReason, DeviceIndex, Envelope, Flags, LostReason, SetId,
 use ringfleet_proto::now::Now;
 use ringfleet_proto::outbound::{EnqueueError, Outbound};
 use ringfleet_proto::wire::streams::STREAMS_SINCE;
-use ringfleet_runs::{Bundle, Column, Destination, Run, Sharding};
+use ringfleet_runs::{Bundle, Column, Destination, Divided, Run, Sharding};
 
 pub(crate) use self::parked::Parked;
 use crate::backlog::Backlog;
@@ -66,16 +66,24 @@ impl Egress<'_> {
         self.buffers.watch(&bundle);
         let is_usual = self.residence.has_all_members() && self.residence.partial_mut(device).is_empty();
         let is_usual = is_usual && !self.residence.is_returning(device);
+        let mut divided = bundle.divided.into_iter();
         for (destination, run) in bundle.runs {
-            self.egress_or_expand(device, is_usual.then_some(destination), run);
+            let ahead = if matches!(destination, Destination::Set(_)) { divided.next() } else { None };
+            self.egress_or_expand(device, is_usual.then_some(destination), run, ahead);
         }
     }
 
     /// Passes a run on to its destination. A run without a destination, or one that its destination does not take, is expanded.
-    fn egress_or_expand(&mut self, device: DeviceIndex, destination: Option<Destination>, run: Run) {
+    fn egress_or_expand(
+        &mut self,
+        device: DeviceIndex,
+        destination: Option<Destination>,
+        run: Run,
+        ahead: Option<Divided>,
+    ) {
         let count = run.len();
         let rest = match destination {
-            Some(destination) => self.egress_run(device, destination, run),
+            Some(destination) => self.egress_run(device, destination, run, ahead),
             None => Some(run),
         };
         let taken = (count - rest.as_ref().map_or(0, Run::len)) as u64;
@@ -86,9 +94,9 @@ impl Egress<'_> {
             && let Some(SetEntry { keys, shards, .. }) = self.residence.set(set)
             && let Some(runs) = rest.by_shard(Sharding::new(keys, shards), SHARD_RUN_MIN)
         {
-            runs.first().into_iter().for_each(|(_, run)| self.buffers.watch_run(run));
+            runs.first().into_iter().for_each(|(_, run)| self.buffers.watch_buffer(run.buffer()));
             for (index, run) in runs {
-                self.egress_or_expand(device, Some(Destination::Shard(ShardId::new(set, index))), run);
+                self.egress_or_expand(device, Some(Destination::Shard(ShardId::new(set, index))), run, None);
             }
             return;
         }
@@ -99,7 +107,13 @@ impl Egress<'_> {
 
     /// Passes a run on by reference. Returns the part that has to be expanded.
     #[inline]
-    fn egress_run(&mut self, device: DeviceIndex, destination: Destination, run: Run) -> Option<Run> {
+    fn egress_run(
+        &mut self,
+        device: DeviceIndex,
+        destination: Destination,
+        run: Run,
+        ahead: Option<Divided>,
+    ) -> Option<Run> {
         let count = run.len() as u64;
         let from = (run.layout().width(Column::Sets) == 0).then(|| run.base.envelope().from().set);
         match (destination, from) {
@@ -111,7 +125,7 @@ impl Egress<'_> {
                 return if is_routed { self.outbound.enqueue_run(shard, run).err() } else { Some(run) };
             }
             // A channel in a trunk leads to another node, so its shard has no direct route.
-            (Destination::Set(set), _) => return self.outbound.enqueue_mixed(set, run, |_, _, _| {}),
+            (Destination::Set(set), _) => return self.outbound.enqueue_divided(set, run, ahead),
             (Destination::Session(session), _) => {
                 let is_held = from.map_or_else(|| self.durable.has_journal(), |set| self.durable.is_journaled(set));
                 // C11: the border is checked by the sender's set, so a run of several sets is expanded unless all are of one tenant.

@@ -18,6 +18,8 @@ use crate::action::Action;
 use crate::buffers::FrameBytes;
 use crate::error::ProtocolError;
 use crate::links::Link;
+use crate::marks::FrameMarks;
+use crate::reading::{Ahead, ReadFrame};
 
 impl NodeProto {
     // ---- links ----
@@ -133,7 +135,15 @@ impl NodeProto {
         lane: Lane,
         frame: &Bytes,
     ) -> Result<(), ProtocolError> {
-        self.handle_bytes(now, link, lane, FrameBytes::shared(frame))
+        self.handle_bytes(now, link, lane, FrameBytes::shared(frame, Ahead::default()))
+    }
+
+    /// The same for a frame of the data lane that the link's [`FrameReader`](crate::FrameReader) has prepared.
+    ///
+    /// # Errors
+    /// As for [`NodeProto::handle_frame`].
+    pub fn handle_read_frame(&mut self, now: Now, link: LinkId, frame: ReadFrame) -> Result<(), ProtocolError> {
+        self.handle_bytes(now, link, Lane::Data, FrameBytes::shared(&frame.bytes, frame.ahead))
     }
 
     fn handle_bytes(&mut self, now: Now, link: LinkId, lane: Lane, frame: FrameBytes<'_>) -> Result<(), ProtocolError> {
@@ -147,7 +157,7 @@ impl NodeProto {
         result
     }
 
-    fn take_frame(&mut self, now: Now, id: LinkId, lane: Lane, frame: FrameBytes<'_>) -> Result<(), ProtocolError> {
+    fn take_frame(&mut self, now: Now, id: LinkId, lane: Lane, mut frame: FrameBytes<'_>) -> Result<(), ProtocolError> {
         let bytes = frame.bytes;
         let Some(link) = self.links.get(id) else { return Err(ProtocolError::UnknownLink) };
         let peer = link.peer;
@@ -193,7 +203,11 @@ impl NodeProto {
             self.with_durable(|durable, cx| durable.handle_producer((id, session), request, may_serve, cx));
             return Ok(());
         }
-        if let Some(marks) = Marks::decode(link.version, bytes)? {
+        let marks = match frame.ahead.marks.take() {
+            None => Marks::decode(link.version, bytes)?.map(FrameMarks::from),
+            indexed => indexed,
+        };
+        if let Some(marks) = marks {
             if lane != Lane::Data || !peer.source().is_client() {
                 return Err(ProtocolError::WrongLane);
             }
@@ -333,8 +347,8 @@ impl NodeProto {
     fn release_link(&mut self, now: Now, id: LinkId) {
         while let (Some(bytes), Some(link)) = (self.links.pop_held(id), self.links.get_mut(id)) {
             // Each frame was decoded before it was held, so one of these three succeeds.
-            if let Ok(marks @ Some(_)) = Marks::decode(link.version, &bytes) {
-                link.marks = marks;
+            if let Ok(Some(marks)) = Marks::decode(link.version, &bytes) {
+                link.marks = Some(marks.into());
             } else if let Ok(Some(request @ KeyRequest::Name { placement_index, .. })) =
                 KeyRequest::decode(link.version, &bytes)
             {

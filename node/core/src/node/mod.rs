@@ -338,6 +338,7 @@ impl NodeProto {
             outbound.release_buffers();
             topics.release_buffers();
             durable.release_buffers();
+            self.producers.release_buffers();
             buffers.note_compaction();
         }
     }

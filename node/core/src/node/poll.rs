@@ -1,8 +1,8 @@
 //! Timeouts, and the order in which the parts of a node are asked for the next action.
 
-use ringfleet_abi::DeadReason;
+use ringfleet_abi::{DeadReason, Incarnation};
 use ringfleet_proto::now::Now;
-use ringfleet_proto::peer::Lane;
+use ringfleet_proto::peer::{Lane, LinkId};
 use ringfleet_proto::wire::{AnswersWriter, Frame, decode};
 
 use super::{NodeProto, SELF_LINK};
@@ -127,6 +127,9 @@ impl NodeProto {
     }
 
     fn poll_data(&mut self, now: Now) -> Polled {
+        if let Some((peer, rows)) = self.outbound.poll_rows(self.lease.end_wall_ms()) {
+            return self.send_data(peer, |link| Action::SendRows { link, rows: Box::new(rows) });
+        }
         let mut frame = self.effects.spare_frame();
         let Some(peer) = self.outbound.poll_frame(self.lease.end_wall_ms(), &mut frame) else {
             self.effects.recycle(frame);
@@ -139,11 +142,15 @@ impl NodeProto {
             self.effects.recycle(frame);
             return Polled::Looped;
         }
+        self.send_data(peer, |link| Action::Send { link, lane: Lane::Data, frame })
+    }
+
+    fn send_data(&self, peer: Incarnation, action: impl FnOnce(LinkId) -> Action) -> Polled {
         match self.links.to_node(peer.0) {
             Some(link) => {
                 let (incarnation, lease_end_ms) = (self.config.incarnation.0, self.lease.end_wall_ms());
                 tracing::trace!(target: "fence", incarnation, lease_end_ms, "published");
-                Polled::Action(Action::Send { link, lane: Lane::Data, frame })
+                Polled::Action(action(link))
             }
             // Cannot happen while `peer_up` and `links` change together; the channel sends it again with the next link.
             None => Polled::Looped,

@@ -60,11 +60,12 @@ impl TrunkHandler<'_> {
         // Each channel that leaves gets the sequence number behind its last row, and the count of its rows that wait.
         let mut ends: Vec<Option<(u64, u64)>> = vec![None; trunk.channels.len()];
         for &at in leaving {
-            ends[at] = Some((self.inbound.next_seq(trunk.channels[at].filter) + trunk.channels[at].rows, 0));
+            let Channel { filter, shard, .. } = trunk.channels[at];
+            ends[at] = Some((self.inbound.next_seq(filter) + trunk.division.entered().take(shard), 0));
         }
         let groups: BTreeSet<u16> = leaving.iter().map(|&at| trunk.channels[at].group).collect();
         for group in groups {
-            let ((device, worker), sharding) = (trunk.workers[usize::from(group) - 1], trunk.sharding);
+            let ((device, worker), sharding) = (trunk.workers[usize::from(group) - 1], trunk.division.sharding());
             self.residence.queue_mut(device, worker).claim_rows((slot, trunk.waiting), sharding, |block, shard| {
                 let at = trunk.channel_of(shard);
                 let (end, waiting) = ends[at].as_mut()?;
@@ -75,8 +76,10 @@ impl TrunkHandler<'_> {
             });
         }
         for (channel, end) in trunk.channels.iter_mut().zip(ends) {
-            let Some((_, waiting)) = end else { continue };
-            self.inbound.detach(channel.filter, channel.rows, waiting, notice);
+            let Some((end, waiting)) = end else { continue };
+            let rows = end - self.inbound.next_seq(channel.filter);
+            self.inbound.detach(channel.filter, rows, waiting, notice);
+            trunk.division.assign(channel.shard, 0);
             self.residence.add_outstanding(channel.resident, waiting);
             self.residence.sub_outstanding(channel.resident, 1, self.effects);
             (channel.group, trunk.attached) = (0, trunk.attached - 1);

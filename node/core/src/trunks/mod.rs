@@ -1,7 +1,7 @@
 //! The receiving end of trunks: runs that mix the shards of a set, and are acknowledged as a whole (C2, C3, C9, C11).
 //!
-//! A channel is *attached* by a run that joins, and that has passed every check of `admission`. From then on a row costs a lookup in a flat
-//! table, which counts it and names its worker. A row of any other channel is dropped: its attempt has been refused, and that refusal
+//! A channel is *attached* by a run that joins, and that has passed every check of `admission`. From then on the trunk's
+//! [`Division`] names its worker and counts its rows. A row of any other channel is dropped: its attempt has been refused, and that refusal
 //! reaches the sender before the trunk's acknowledgement does.
 //!
 //! An attached channel counts as outstanding work of its shard. So nothing captures or releases the shard before `detach` has
@@ -18,7 +18,7 @@ use ringfleet_proto::map::IdMap;
 use ringfleet_proto::now::{NS_PER_MS, Now};
 use ringfleet_proto::peer::Source;
 use ringfleet_proto::wire::{DeliverHeader, Run, RunHeader};
-use ringfleet_runs::{Groups, Sharding};
+use ringfleet_runs::{Divided, Division, Groups, Sharding, Share};
 
 use self::congestion::CongestionBySource;
 use crate::config::NodeConfig;
@@ -30,6 +30,7 @@ use crate::ledger::Ledger;
 use crate::limits::TRUNK_LAG_MS;
 use crate::residence::Residence;
 use crate::telemetry::TrafficMeter;
+use crate::validation::guard_trunk_rows;
 use crate::worker_queue::{RunKind, RunOwner};
 
 /// The interval between two checks of the trunks that have unfinished rows.
@@ -45,15 +46,14 @@ pub(crate) fn last_row(run: &RunHeader) -> u64 {
 /// One channel of a trunk.
 #[derive(Clone, Copy, Debug)]
 struct Channel {
-    /// The rows that have come since the channel was attached.
-    rows: u64,
+    shard: u16,
     filter: FilterId,
     resident: u32,
     /// The index of the channel's worker in [`Trunk::workers`] plus one, or 0 if the channel is not attached.
     group: u16,
 }
 
-const DETACHED: Channel = Channel { rows: 0, filter: FilterId::NONE, resident: 0, group: 0 };
+const DETACHED: Channel = Channel { shard: 0, filter: FilterId::NONE, resident: 0, group: 0 };
 
 /// A run that has come in a trunk.
 #[derive(Clone, Copy, Debug)]
@@ -73,7 +73,8 @@ struct Trunk {
     source: u32,
     sender: Source,
     set: SetId,
-    sharding: Sharding,
+    /// The group of each shard's channel, and the rows that have come since it was attached.
+    division: Division,
     /// The index in `channels` of each shard's channel. Index 0 is never attached.
     channel_of: Vec<u16>,
     channels: Vec<Channel>,
@@ -95,19 +96,6 @@ impl Trunk {
     #[inline]
     fn channel_of(&self, shard: u16) -> usize {
         self.channel_of.get(usize::from(shard)).map_or(0, |&channel| channel.into())
-    }
-
-    /// Counts a row for each of these shards, and replaces them by the groups of their channels. Returns the group if all have the same.
-    fn count(&mut self, shards: &mut [u16]) -> Option<u16> {
-        let (first, mut differs) = (self.channels[self.channel_of(*shards.first()?)].group, 0);
-        let (channel_of, channels) = (&self.channel_of[..], &mut self.channels[..]);
-        for shard in shards {
-            let channel = &mut channels[channel_of.get(usize::from(*shard)).map_or(0, |&channel| channel.into())];
-            channel.rows += 1;
-            *shard = channel.group;
-            differs |= channel.group ^ first;
-        }
-        (differs == 0).then_some(first)
     }
 
     /// Counts rows of a block out, because they are finished or have left the trunk.
@@ -155,8 +143,7 @@ pub(crate) struct Trunks {
     is_stale: bool,
     check_ns: Option<u64>,
     congested: CongestionBySource,
-    /// Scratch space: the shards or groups of the current run's rows, and its rows by group.
-    shards: Vec<u16>,
+    /// Scratch space for a run that no reader has divided.
     groups: Groups,
     stats: TrunkStats,
 }
@@ -202,7 +189,7 @@ impl Trunks {
             source,
             sender,
             set,
-            sharding,
+            division: Division::new(sharding),
             channel_of,
             channels,
             attached: 0,
@@ -298,7 +285,9 @@ impl TrunkHandler<'_> {
             *channel = trunk.channels.len() as u16;
             trunk.channels.push(DETACHED);
         }
-        trunk.channels[usize::from(*channel)] = Channel { rows: 0, filter, resident: slot, group: group as u16 + 1 };
+        trunk.channels[usize::from(*channel)] =
+            Channel { shard: shard.index.0, filter, resident: slot, group: group as u16 + 1 };
+        trunk.division.assign(shard.index.0, group as u32 + 1);
         trunk.attached += 1;
         self.trunks.stats.channels += 1;
     }
@@ -312,29 +301,31 @@ impl TrunkHandler<'_> {
         self.inbound.acknowledge_trunk(source, set, end, end, true);
     }
 
-    /// Divides the `rows` of a run among the workers of the trunk in `slot`, and detaches the workers that are full afterwards.
-    pub fn enqueue_run(&mut self, slot: u32, run: &Run<'_>, rows: ringfleet_runs::Run, accounts: &mut RowAccounts<'_>) {
+    /// Gives the workers of the trunk in `slot` their shares of the `rows` of a run, and detaches the workers that are full afterwards.
+    pub fn enqueue_run(
+        &mut self,
+        slot: u32,
+        run: &Run<'_>,
+        rows: ringfleet_runs::Run,
+        ahead: Option<Divided>,
+        accounts: &mut RowAccounts<'_>,
+    ) {
         let (now, set, end) = (self.now, run.header.shard.set, last_row(&run.header));
-        let (mut shards, mut groups) =
-            (std::mem::take(&mut self.trunks.shards), std::mem::take(&mut self.trunks.groups));
+        let mut groups = std::mem::take(&mut self.trunks.groups);
         let trunk = self.trunks.at_mut(slot);
         if trunk.blocks.is_empty() {
             (trunk.handled, trunk.progress_ns) = (run.header.first_seq - 1, now.mono_ns);
         }
         trunk.received = end;
         trunk.blocks.push_back(Block { end, waiting: 0, received_ns: now.mono_ns, finished_ns: None });
-        shards.clear();
-        rows.shards(trunk.sharding, &mut shards);
-        let (has_asks, mut full) = (trunk.sender.is_client() && run.may_ask(), Vec::new());
-        if let Some(group) = trunk.count(&mut shards) {
-            full.extend(self.queue_rows(slot, group.into(), rows, has_asks, accounts));
-        } else {
-            groups.divide(shards.iter().map(|&group| group.into()));
-            for (group, own) in groups.iter().filter(|(group, _)| *group > 0) {
-                full.extend(self.queue_rows(slot, group, rows.select(own), has_asks, accounts));
-            }
+        let (sender, shares) = (trunk.sender, trunk.division.shares(rows, ahead, &mut groups));
+        self.trunks.groups = groups;
+        let (has_asks, mut full) = (sender.is_client() && run.may_ask(), Vec::new());
+        for Share { group, rows, shards } in shares.into_iter().filter(|share| share.group > 0) {
+            self.trunks.at(slot).division.entered().add(shards);
+            let rows = guard_trunk_rows(rows, set, sender, run.may_ask());
+            full.extend(self.queue_rows(slot, group as usize, rows, has_asks, accounts));
         }
-        (self.trunks.shards, self.trunks.groups) = (shards, groups);
         self.trunks.schedule_check(now.mono_ns + CHECK_INTERVAL_NS);
         self.inbound.accept_rows(run.header.count);
         let trunk = self.trunks.at_mut(slot);

@@ -6,7 +6,7 @@
 use std::sync::mpsc::{Receiver, Sender};
 
 use ringfleet_abi::{Consumer, Envelope, Flags, Producer, SetId, ShardId};
-use ringfleet_runs::{Bundle, Destination, MIXED_SHARDS_MIN, Run, Sorter, begins_long, is_simple};
+use ringfleet_runs::{Bundle, Destination, Divider, MIXED_SHARDS_MIN, Run, Sorter, begins_long, is_simple};
 
 use crate::memory::HeapRing;
 use crate::outbound::Lane;
@@ -82,11 +82,12 @@ pub(crate) struct Packer {
     bundles: Sender<(u64, Bundle)>,
     published: u64,
     sorter: Sorter,
+    divider: Divider,
 }
 
 impl Packer {
     pub(crate) fn new(bundles: Sender<(u64, Bundle)>) -> Self {
-        Self { bundles, published: 0, sorter: Sorter::default() }
+        Self { bundles, published: 0, sorter: Sorter::default(), divider: Divider::default() }
     }
 
     /// Called before each publication of the egress lane.
@@ -111,7 +112,8 @@ impl Packer {
         };
         let is_first_mixed = slots.clone().next().is_some_and(|first| is_mixed(first.to_set));
         let mixed = if is_first_mixed { Sorter::mix(slots.clone()) } else { None };
-        if let Some(bundle) = mixed.or_else(|| self.sorter.sort(slots, MEAN_RUN_MIN, destination)) {
+        if let Some(mut bundle) = mixed.or_else(|| self.sorter.sort(slots, MEAN_RUN_MIN, destination)) {
+            self.divider.divide_bundle(&mut bundle);
             // A port that is gone reads nothing.
             let _ = self.bundles.send((position, bundle));
         }

@@ -41,6 +41,7 @@ mod types;
 
 pub use appender::Appender;
 pub use leaving::Mark;
+pub use trunk::TrunkRows;
 pub use types::{EnqueueError, GiveUpError, OutboundConfig, OutboundEvent, OutboundStats};
 
 use std::collections::{BTreeSet, VecDeque};
@@ -288,7 +289,12 @@ impl Outbound {
             while let room @ 1.. = window.saturating_sub(sent).min(writer.room()) {
                 let Some(slot) = self.peers.of_mut(peer).ready.pop_front() else { break };
                 if slot & TRUNK_SLOT != 0 {
-                    sent += self.send_trunk(slot ^ TRUNK_SLOT, &mut writer, room);
+                    if sent > 0 && self.needs_own_frame(slot) {
+                        self.peers.of_mut(peer).ready.push_front(slot);
+                        break;
+                    }
+                    sent +=
+                        self.send_trunk(slot ^ TRUNK_SLOT, room, |run, rows, slots| writer.run_from(run, rows, slots));
                     continue;
                 }
                 let channel = &mut self.channels[slot as usize];

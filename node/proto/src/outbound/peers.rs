@@ -90,6 +90,10 @@ impl Peers {
         }
     }
 
+    pub fn peek_ready(&self) -> Option<u32> {
+        self.ready.front().copied()
+    }
+
     /// The next peer to send to; it leaves the list.
     pub fn next_ready(&mut self) -> Option<u32> {
         let slot = self.ready.pop_front()?;

@@ -10,18 +10,21 @@
 //! ```
 
 mod leave;
+mod unwritten;
 
 use std::collections::VecDeque;
 use std::iter::repeat_n;
+use std::ops::Range;
 
 use ringfleet_abi::{Envelope, Epoch, Incarnation, SetId, ShardId, ShardIndex};
-use ringfleet_runs::{Groups, MIXED_SHARDS_MIN, NO_SHARD, Queue, Run, Sharding};
+use ringfleet_runs::{Divided, Division, Groups, MIXED_SHARDS_MIN, NO_SHARD, Queue, Run, Sharding, Share};
 
+pub use self::unwritten::TrunkRows;
 use super::channel::{Channel, Joined};
 use super::{Outbound, OutboundEvent};
 use crate::map::IdMap;
 use crate::peer::Source;
-use crate::wire::{DeliverWriter, LONG_RUNS_SINCE, RunHeader, TRUNK, TRUNKS_SINCE};
+use crate::wire::{LONG_RUNS_SINCE, RunHeader, TRUNK, TRUNKS_SINCE};
 
 /// Marks the slot of a trunk in a peer's list of ready channels.
 pub(super) const TRUNK_SLOT: u32 = 1 << 31;
@@ -39,8 +42,23 @@ pub(super) struct Tally {
 
 #[derive(Debug)]
 struct SetTallies {
-    sharding: Sharding,
+    /// Its groups are those of [`Tally::trunk`]. Its counts are the parts of `end` and `left` that the tallies lack.
+    division: Division,
     tallies: Vec<Tally>,
+    /// Whether rows are counted in `division`, and so by other threads. A client needs each row's position at once.
+    counts_later: bool,
+}
+
+impl SetTallies {
+    #[inline]
+    fn tally(&self, shard: u16) -> Option<Tally> {
+        let mut tally = *self.tallies.get(usize::from(shard))?;
+        if self.counts_later {
+            tally.end += self.division.entered().of(shard);
+            tally.left += self.division.left().of(shard);
+        }
+        Some(tally)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +68,8 @@ pub(super) struct Trunk {
     pub rows: Queue,
     /// The shard of each row, or `NO_SHARD` for one that was sent and whose channel has left.
     pub shards: VecDeque<u16>,
+    /// How many of those are `NO_SHARD`.
+    abandoned: usize,
     /// How many rows have been handled, accepted and sent.
     handled: u64,
     accepted: u64,
@@ -112,8 +132,17 @@ impl Trunks {
         if self.sets.len() <= at {
             self.sets.resize_with(at + 1, || None);
         }
-        let entry = self.sets[at].get_or_insert(SetTallies { sharding, tallies: Vec::new() });
-        entry.sharding = sharding;
+        let fresh = || SetTallies { division: Division::new(sharding), tallies: Vec::new(), counts_later: false };
+        let entry = self.sets[at].get_or_insert_with(fresh);
+        if entry.division.sharding() != sharding {
+            let mut division = Division::new(sharding);
+            for shard in 0..entry.tallies.len() as u16 {
+                let tally = entry.tally(shard).unwrap_or_default();
+                entry.tallies[usize::from(shard)] = tally;
+                division.assign(shard, tally.trunk);
+            }
+            entry.division = division;
+        }
         entry.tallies.resize(entry.tallies.len().max(sharding.shards().into()), Tally::default());
     }
 
@@ -129,10 +158,20 @@ impl Trunks {
 
     #[inline]
     pub fn tally(&self, shard: ShardId) -> Tally {
-        self.set(shard.set).and_then(|set| set.tallies.get(usize::from(shard.index.0))).copied().unwrap_or_default()
+        self.set(shard.set).and_then(|set| set.tally(shard.index.0)).unwrap_or_default()
     }
 
-    /// The shard must have been in a view.
+    /// Puts a shard into the trunk with this slot plus one, or into none. Its tally lacks nothing afterwards.
+    fn assign(&mut self, shard: ShardId, trunk: u32) {
+        let Some(Some(set)) = self.sets.get_mut(usize::from(shard.set.0)) else { return };
+        let (index, tally) = (shard.index.0, &mut set.tallies[usize::from(shard.index.0)]);
+        tally.end += set.division.entered().take(index);
+        tally.left += set.division.left().take(index);
+        tally.trunk = trunk;
+        set.division.assign(index, trunk);
+    }
+
+    /// The shard must have been in a view. Without what is counted later.
     #[inline]
     pub fn tally_mut(&mut self, shard: ShardId) -> &mut Tally {
         &mut Self::tallies_mut(&mut self.sets, shard.set)[usize::from(shard.index.0)]
@@ -188,17 +227,41 @@ impl Outbound {
         self.trunks.tally(shard).left
     }
 
+    /// The set's sharding, if trunks may take rows of this run.
+    #[inline]
+    fn sharding_for_trunks(&self, set: SetId, run: &Run) -> Option<Sharding> {
+        let is_old = |trunk: &Trunk| trunk.to.is_some_and(|(peer, _)| self.peers.of(peer).version < LONG_RUNS_SINCE);
+        let is_too_long = run.layout().is_long() && self.trunks.all.iter().any(is_old);
+        self.trunks.set(set).map(|it| it.division.sharding()).filter(|_| self.trunks.joined > 0 && !is_too_long)
+    }
+
+    /// [`Outbound::enqueue_mixed`] for a node, without work for each row if another thread has divided the run `ahead`.
+    /// The positions that other calls return mean nothing from then on.
+    pub fn enqueue_divided(&mut self, set: SetId, run: Run, ahead: Option<Divided>) -> Option<Run> {
+        let is_taken = self.sharding_for_trunks(set, &run).is_some();
+        let Trunks { all, sets, groups, .. } = &mut self.trunks;
+        let Some(Some(entry)) = sets.get_mut(usize::from(set.0)).filter(|_| is_taken) else { return Some(run) };
+        entry.counts_later = true;
+        let (mut rest, mut grown) = (None, Vec::new());
+        for Share { group, rows, shards } in entry.division.shares(run, ahead, groups) {
+            let Some(at) = group.checked_sub(1) else {
+                rest = Some(rows);
+                continue;
+            };
+            grown.push((at, rows.len()));
+            all[at as usize].shards.extend(&shards);
+            all[at as usize].rows.push_run(rows);
+            entry.division.entered().add(shards);
+        }
+        grown.into_iter().for_each(|(at, count)| self.trunk_grew(at, count));
+        rest
+    }
+
     /// Appends the messages of a run whose channels are in trunks, and returns the others. Like an [`Appender`](super::Appender), it
     /// checks no bound. `placed` hears of each slot that was taken, with its shard and its position, counted as by [`Outbound::left`].
     #[inline]
     pub fn enqueue_mixed(&mut self, set: SetId, run: Run, mut placed: impl FnMut(usize, ShardId, u64)) -> Option<Run> {
-        let Some(sharding) = self.trunks.set(set).map(|it| it.sharding).filter(|_| self.trunks.joined > 0) else {
-            return Some(run);
-        };
-        let is_old = |trunk: &Trunk| trunk.to.is_some_and(|(peer, _)| self.peers.of(peer).version < LONG_RUNS_SINCE);
-        if run.layout().is_long() && self.trunks.all.iter().any(is_old) {
-            return Some(run);
-        }
+        let Some(sharding) = self.sharding_for_trunks(set, &run) else { return Some(run) };
         let Trunks { sets, shards, .. } = &mut self.trunks;
         shards.clear();
         run.shards(sharding, shards);
@@ -288,7 +351,10 @@ impl Outbound {
     pub(super) fn may_join(&self, channel: &Channel, peer: u32) -> bool {
         let link = self.peers.of(peer);
         !channel.has_long_runs
-            && self.trunks.set(channel.shard.set).is_some_and(|set| set.sharding.shards() >= self.trunks.shards_min)
+            && self
+                .trunks
+                .set(channel.shard.set)
+                .is_some_and(|set| set.division.sharding().shards() >= self.trunks.shards_min)
             && channel.rests_until_ns <= self.now.mono_ns
             && link.version >= TRUNKS_SINCE
             && Source::Node(link.incarnation) != self.source
@@ -315,8 +381,9 @@ impl Outbound {
             trunks.slots.insert((peer, channel.shard.set), at);
             at
         });
+        trunks.assign(channel.shard, at as u32 + 1);
         let tally = trunks.tally_mut(channel.shard);
-        (tally.end, tally.trunk) = (tally.left + channel.len() as u64, at as u32 + 1);
+        tally.end = tally.left + channel.len() as u64;
         channel.joined = Some(Joined { trunk: at as u32, end: tally.end - unsent.len() as u64, ..joined });
         trunks.joined += 1;
         if !unsent.is_empty() {
@@ -330,8 +397,13 @@ impl Outbound {
         true
     }
 
-    /// Writes a run of at most `room` rows and the rest of their last message, and returns how many. A trunk with more takes another turn.
-    pub(super) fn send_trunk(&mut self, at: u32, writer: &mut DeliverWriter<'_>, room: usize) -> usize {
+    /// Lets `write` take at most `room` rows and the rest of their last message, and returns how many. A trunk with more takes another turn.
+    pub(super) fn send_trunk(
+        &mut self,
+        at: u32,
+        room: usize,
+        write: impl FnOnce(&RunHeader, &Queue, Range<usize>) -> usize,
+    ) -> usize {
         let trunk = &mut self.trunks.all[at as usize];
         let rows = trunk.kept_sent()..trunk.rows.len().min(trunk.kept_sent() + room);
         trunk.is_listed = false;
@@ -339,7 +411,7 @@ impl Outbound {
         let (shard, first_seq) = (ShardId::new(set, TRUNK), trunk.sent + 1);
         let header = RunHeader { shard, count: 0, generation: 1, attempt: 1, epoch: Epoch::NONE, first_seq };
         let end = rows.end + trunk.rows.following_slots(rows.end - 1);
-        let count = writer.run_from(&header, &trunk.rows, rows.start..end);
+        let count = write(&header, &trunk.rows, rows.start..end);
         trunk.sent += count as u64;
         trunk.is_listed = trunk.has_unsent();
         let peer = self.peers.of_mut(peer);
@@ -364,15 +436,21 @@ impl Outbound {
             self.stats.impossible_answers += 1;
             return;
         }
-        let (rows, tallies) = ((handled - trunk.handled) as usize, Trunks::tallies_mut(sets, set));
-        let (mut count, (front, back)) = (0, trunk.shards.as_slices());
-        for shards in [&front[..rows.min(front.len())], &back[..rows.saturating_sub(front.len())]] {
-            for &shard in shards {
-                if let Some(tally) = tallies.get_mut(usize::from(shard)) {
-                    tally.left += 1;
-                    count += 1;
+        let (rows, (front, back)) = ((handled - trunk.handled) as usize, trunk.shards.as_slices());
+        let shards = [&front[..rows.min(front.len())], &back[..rows.saturating_sub(front.len())]].concat();
+        let abandoned = if trunk.abandoned > 0 { shards.iter().filter(|&&shard| shard == NO_SHARD).count() } else { 0 };
+        let count = rows - abandoned;
+        trunk.abandoned -= abandoned;
+        match sets.get_mut(usize::from(set.0)) {
+            Some(Some(entry)) if entry.counts_later && count > 0 => entry.division.left().add(shards),
+            Some(Some(SetTallies { tallies, .. })) => {
+                for shard in shards {
+                    if let Some(tally) = tallies.get_mut(usize::from(shard)) {
+                        tally.left += 1;
+                    }
                 }
             }
+            _ => {}
         }
         if let Some(sum) = &mut self.continuations {
             *sum += trunk.continuations(rows, count) as u64;

@@ -185,6 +185,12 @@ pub fn decode_at(version: u16, bytes: &[u8]) -> Result<Frame<'_>, WireError> {
     Ok(frame)
 }
 
+/// Whether a frame is of the kind that has the runs of trunks. It may be malformed.
+#[must_use]
+pub fn may_have_trunks(bytes: &[u8]) -> bool {
+    bytes.starts_with(&KIND_TRUNK_DELIVER.to_le_bytes())
+}
+
 /// Decodes one whole frame of any version that this build knows.
 ///
 /// # Errors

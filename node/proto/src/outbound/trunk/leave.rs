@@ -48,6 +48,7 @@ impl Trunk {
         self.rows.append(&mut unsent);
         let mut rows = 0..;
         self.shards.retain(|&shard| rows.next() < Some(sent) || shard != NO_SHARD);
+        self.abandoned = self.shards.iter().filter(|&&shard| shard == NO_SHARD).count();
     }
 }
 
@@ -65,7 +66,7 @@ impl Outbound {
             let channel = &mut self.channels[slot as usize];
             let (base, waiting) = (self.trunks.base(channel), self.trunks.waiting(channel));
             let Some(joined) = channel.joined.take() else { continue };
-            self.trunks.tally_mut(channel.shard).trunk = 0;
+            self.trunks.assign(channel.shard, 0);
             self.trunks.joined -= 1;
             left.push((slot, channel.in_transit()));
             let (handled, overtaken) = (base - channel.base, channel.len());
