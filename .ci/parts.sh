@@ -169,6 +169,8 @@ full_python() {
 full_release() {
     release_files "$target/release-files"
     deploy/release/check.sh "$target/release-files"
+    python3 deploy/release/test_source.py
+    CARGO_TARGET_DIR=$target RINGFLEET_BUILD_PROFILE=dev deploy/release/check_source.sh
 }
 
 full_oracles() {

@@ -48,7 +48,7 @@ def _find_binary(given: str | os.PathLike[str] | None) -> str:
         if path := shutil.which(candidate):
             return os.path.abspath(path)
     raise ConfigError(
-        f"cannot find the command {os.fspath(candidates[-1])}; install the release wheel, or pass `binary`"
+        f"cannot find the command {os.fspath(candidates[-1])}; run `pip install .` in the checkout, or pass `binary`"
     )
 
 
