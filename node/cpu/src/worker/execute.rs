@@ -223,7 +223,8 @@ impl Core {
     /// Finds the actor of a message and fetches it.
     #[inline(always)]
     pub(super) fn stage(&self, envelope: &Envelope) -> Staged {
-        if let Some(entry) = self.sets.get(envelope.to_set)
+        if !envelope.is_continuation()
+            && let Some(entry) = self.sets.get(envelope.to_set)
             && let Some(index) = entry.map.shard_of(envelope.to_key)
             && let Some(shard) = entry.local[index.0 as usize].as_deref()
             && let Some(slot) = shard.hint(entry.arena.layout(), envelope.to_key)
@@ -252,7 +253,8 @@ impl Core {
     /// Fetches the table entry that finding the actor will read.
     #[inline(always)]
     fn stage_table(&self, envelope: &Envelope) {
-        if let Some(entry) = self.sets.get(envelope.to_set)
+        if !envelope.is_continuation()
+            && let Some(entry) = self.sets.get(envelope.to_set)
             && entry.map.is_hashed()
             && let Some(index) = entry.map.shard_of(envelope.to_key)
             && let Some(shard) = &entry.local[index.0 as usize]

@@ -118,7 +118,7 @@ pub(super) struct Channel {
     /// Whether the current [`super::Appender`] has added to it.
     pub is_unbooked: bool,
     pub joined: Option<Joined>,
-    /// Whether the last run that it was given had many slots.
+    /// Whether the last run that it was given had many messages.
     pub has_long_runs: bool,
     /// Whether it has left a trunk with sent rows, which nothing may acknowledge to it.
     pub must_resend: bool,

@@ -234,7 +234,7 @@ impl Outbound {
             _ => self.leave(slot),
         }
         let Channel { unacked: queue, has_long_runs, .. } = &mut self.channels[slot as usize];
-        *has_long_runs = run.len() >= TRUNK_RUN_MAX;
+        *has_long_runs = run.messages() >= TRUNK_RUN_MAX;
         let index = queue.len();
         queue.push_run(run);
         self.appended(slot, index);
