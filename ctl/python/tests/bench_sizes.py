@@ -37,7 +37,7 @@ class Long:
     j: int
 
 
-@rf.actor("sums")
+@rf.actor("sizes")
 class Sums:
     total: int
 
