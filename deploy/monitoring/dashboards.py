@@ -283,6 +283,12 @@ NODE = Board(
         Panel("Uploaded types", "short", "The version that runs.", by("instance, type", "@type_version")),
         Panel("Types that fail to load", "short", "1 while one does.", by("instance, type", "@type_load_failing")),
         Panel("Traffic from other nodes", "mps", "Messages accepted.", by("instance", rate("@agent_node_in_total"))),
+        Panel(
+            "Agent's loop",
+            "percentunit",
+            "Its busy time. The loop is one thread, so near 100 % more cores add nothing to the node.",
+            by("instance", rate("@agent_loop_busy_seconds_total")),
+        ),
         Panel("Run length", "short", "Mean messages per packed run. The agent's cost is per run.", RUN_LENGTH),
         Panel(
             "Messages in trunks",

@@ -121,7 +121,15 @@ def shards(args: argparse.Namespace) -> Figures:
         yield Figure(f"{name}: CPU time of the nodes", many, "ns", "8 shards", few)
     counted = message_cost.by_shards(message_cost.arguments([args.ringfleet]))
     for row, name in names.items():
-        yield Figure(f"{name}: sender and receiver", counted[4096][row], "instructions", "8 shards", counted[8][row])
+        many, few = (counted[count][row] for count in (4096, 8))
+        yield Figure(f"{name}: sender and receiver", many.total, "instructions", "8 shards", few.total)
+        yield Figure(f"{name}: the agent's loop", many.loop, "instructions", "8 shards", few.loop)
+    durable = {"journal": "Tells to a `journal` set", "producer": "A producer's records"}
+    words = [args.ringfleet, "--rows", *durable, "--shards", "8", "1024"]
+    counted = message_cost.by_shards(message_cost.arguments(words))
+    for row, name in durable.items():
+        many, few = (counted[count][row].total for count in (1024, 8))
+        yield Figure(f"{name}, 1,024 shards: sender and receiver", many, "instructions", "8 shards", few)
 
 
 def ask(args: argparse.Namespace) -> Figures:

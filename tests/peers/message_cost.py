@@ -22,11 +22,24 @@ ROWS = {
     "tells": ("ringfleet_agent_client_in_total", True),
     "batched-asks": ("ringfleet_agent_client_in_total", True),
     "link": ("ringfleet_agent_node_in_total", False),
+    "journal": ("ringfleet_agent_client_in_total", True),
+    "producer": ("ringfleet_agent_client_in_total", True),
 }
+DEFAULT_ROWS = ["tells", "batched-asks", "link"]
+# All that the agent's loop does. Release 3a53b0fc has only the second function, which lacks the snapshots for metrics.
+LOOP = ["ringfleet_node::agent::Agent::work", "ringfleet_node::agent::Agent::turn"]
 ACTORS = 100_000
 WARM_MESSAGES = 200_000
 RATIO_MAX = 1.5
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+@dataclasses.dataclass
+class Cost:
+    """Instructions: all, and those of the agents' loops."""
+
+    total: float
+    loop: float
 
 
 @dataclasses.dataclass
@@ -71,16 +84,23 @@ def command(pid: int, word: str) -> None:
     subprocess.run(["vgdb", f"--pid={pid}", word], check=True, capture_output=True, timeout=60)
 
 
-def dump(pid: int, folder: Path) -> int:
+def inclusive(profile: str, function: str) -> int:
+    """The instructions of all calls of a function."""
+    calls = re.findall(rf"^cfn={re.escape(function)}\ncalls=.*\n\S+ (\d+)", profile, re.MULTILINE)
+    return sum(map(int, calls))
+
+
+def dump(pid: int, folder: Path) -> Cost:
     """The instructions of a process since its counts were zeroed."""
     before = set(folder.glob(f"{pid}.*"))
     command(pid, "dump")
     (new,) = set(folder.glob(f"{pid}.*")) - before
-    (total,) = re.findall(r"^totals: (\d+)", new.read_text(errors="replace"), re.MULTILINE)
-    return int(total)
+    profile = new.read_text(errors="replace")
+    (total,) = re.findall(r"^totals: (\d+)", profile, re.MULTILINE)
+    return Cost(int(total), max(inclusive(profile, function) for function in LOOP))
 
 
-def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> float:
+def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> Cost:
     """Waits until the row is under way, and returns its instructions per message."""
     (name, has_client), nodes = ROWS[row], nodes_of(bench)
 
@@ -100,23 +120,27 @@ def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> fl
     started = wait_for(asked + 1)
     wait_for(asked + WARM_MESSAGES)
 
-    def of_process(pid: int) -> float:
+    def of_process(pid: int) -> Cost:
         first = messages()
         command(pid, "zero")
         time.sleep(options.seconds)
         last = messages()
         if time.monotonic() + 1 > started + options.seconds + options.warm_up:
             raise SystemExit(f"{row} may have ended while it was counted; raise --warm-up")
-        return dump(pid, folder) / (last - first)
+        cost = dump(pid, folder)
+        if pid != bench and not cost.loop:
+            raise SystemExit("the profile lacks the agent's loop; use a binary that is not stripped")
+        return Cost(cost.total / (last - first), cost.loop / (last - first))
 
     with ThreadPoolExecutor() as pool:
-        return sum(pool.map(of_process, [node.pid for node in nodes] + [bench] * has_client))
+        costs = list(pool.map(of_process, [node.pid for node in nodes] + [bench] * has_client))
+    return Cost(sum(cost.total for cost in costs), sum(cost.loop for cost in costs))
 
 
-def measure(options: argparse.Namespace, shards: int, folder: Path) -> dict[str, float]:
+def measure(options: argparse.Namespace, shards: int, folder: Path) -> dict[str, Cost]:
     """One run of `bench cluster`, which checks the counts of its rows."""
     callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={folder}/%p"]
-    children = ["--trace-children=yes", "--trace-children-skip-by-arg=coordinator"]
+    children = ["--compress-strings=no", "--trace-children=yes", "--trace-children-skip-by-arg=coordinator"]
     bench = [options.binary, "bench", "cluster", "--rows", ",".join(options.rows), "--shards", str(shards), "--actors", str(ACTORS)]
     times = ["--duration", f"{options.seconds + options.warm_up}s", "--timeout", "10m"]
     figures = {}
@@ -128,7 +152,7 @@ def measure(options: argparse.Namespace, shards: int, folder: Path) -> dict[str,
                 found = re.match(r"measuring (\S+) on ", line)
                 if found and found[1] in options.rows:
                     figures[found[1]] = count(process.pid, found[1], options, folder)
-                    print(f"{found[1]} at {shards} shards: {figures[found[1]]:.0f}", file=sys.stderr)
+                    print(f"{found[1]} at {shards} shards: {figures[found[1]].total:.0f}", file=sys.stderr)
         except BaseException:
             os.killpg(process.pid, signal.SIGTERM)
             raise
@@ -140,7 +164,7 @@ def measure(options: argparse.Namespace, shards: int, folder: Path) -> dict[str,
 def arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", help="a release build of ringfleet")
-    parser.add_argument("--rows", nargs="+", choices=ROWS, default=list(ROWS))
+    parser.add_argument("--rows", nargs="+", choices=ROWS, default=DEFAULT_ROWS)
     parser.add_argument("--shards", nargs="+", type=int, default=[8, 4096], help="each is compared with the first")
     parser.add_argument("--seconds", type=int, default=4, help="how long each row is counted")
     parser.add_argument("--warm-up", type=int, default=14, help="seconds that each row runs longer than that")
@@ -148,7 +172,7 @@ def arguments(words: list[str]) -> argparse.Namespace:
     return parser.parse_args(words)
 
 
-def by_shards(options: argparse.Namespace) -> dict[int, dict[str, float]]:
+def by_shards(options: argparse.Namespace) -> dict[int, dict[str, Cost]]:
     hide_auxiliary_vector()
     with tempfile.TemporaryDirectory() as temporary:
         return {shards: measure(options, shards, options.keep or Path(temporary)) for shards in options.shards}
@@ -157,12 +181,12 @@ def by_shards(options: argparse.Namespace) -> dict[int, dict[str, float]]:
 def main() -> None:
     options = arguments(sys.argv[1:])
     runs = by_shards(options)
-    print("row shards instructions_per_message ratio")
+    print("row shards instructions_per_message ratio loop")
     ratios = []
     for row in options.rows:
         for shards, figures in runs.items():
-            ratios.append(figures[row] / runs[options.shards[0]][row])
-            print(f"{row} {shards} {figures[row]:.0f} {ratios[-1]:.2f}")
+            ratios.append(figures[row].total / runs[options.shards[0]][row].total)
+            print(f"{row} {shards} {figures[row].total:.0f} {ratios[-1]:.2f} {figures[row].loop:.1f}")
     if max(ratios) > RATIO_MAX:
         raise SystemExit(f"a message takes more than {RATIO_MAX} times as many instructions as with {options.shards[0]} shards")
 

@@ -58,13 +58,19 @@ fn chosen_rows_are_checked_and_compared_with_their_baselines() {
 }
 
 #[test]
+fn the_rows_of_a_journal_set_are_checked() {
+    let rows = checked_rows("--duration 100ms --clients 2 --shards 64 --rows producer,journal");
+    assert_eq!(names(&rows), "quic tells journal producer");
+}
+
+#[test]
 #[ignore = "full tier: load"]
 fn full_load_every_row_is_measured_by_default() {
     let rows = checked_rows("--duration 100ms --rate 200,1000");
     assert_eq!(
         names(&rows),
-        "quic link tells columns asks batched-asks bank bank-zipf sums sums-zipf sums-combined short long \
-         pagerank-serial pagerank pagerank-combined quic-latency quic-paced quic-paced latency latency"
+        "quic link tells columns journal producer asks batched-asks bank bank-zipf sums sums-zipf sums-combined \
+         short long pagerank-serial pagerank pagerank-combined quic-latency quic-paced quic-paced latency latency"
     );
     let counts = |name: &str| rows.iter().filter(|row| row["row"] == name).map(|row| &row["count"]).collect::<Vec<_>>();
     assert_eq!(counts("latency"), [20, 100]);

@@ -8,13 +8,14 @@ use ringfleet_abi::SetId;
 use ringfleet_actor::prelude::*;
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_actors::echo::{Ping, Pong};
-use ringfleet_client::{Session, Tell};
+use ringfleet_client::{Record, Session, Tell};
 use ringfleet_commands::app::Cluster;
 use ringfleet_commands::cmd::tell::open_session;
 use ringfleet_config::config::Context;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::{Env, Instant};
 use ringfleet_link::Role;
+use ringfleet_proto::control::Durability;
 use tokio::sync::{Barrier, mpsc};
 
 use super::report::Measured;
@@ -34,13 +35,18 @@ const BATCHES_IN_FLIGHT: u32 = 8;
 pub(super) enum Load {
     Tells,
     Columns,
+    /// Tells to a `journal` set.
+    Journal,
+    /// The same from a producer.
+    Records,
     Asks,
     BatchedAsks,
 }
 
 /// Timed until the last tell is acknowledged as handled. The counters must add up to it.
 pub(super) async fn tells(run: &Run<'_>, load: Load) -> CtlResult<Measured> {
-    run.create(COUNTER, COUNTER, "n1").await?;
+    let is_durable = matches!(load, Load::Journal | Load::Records);
+    run.create_as(if is_durable { Durability::Journal } else { Durability::Volatile }, COUNTER, COUNTER, "n1").await?;
     let session = run.bed.session().await?;
     run.read::<Count>(&session, COUNTER, &Read {}).await?;
     run.bed.wait_for_final_code().await?;
@@ -97,7 +103,7 @@ pub(super) struct Client {
     set: SetId,
     args: ClusterArgs,
     /// Owns the session's socket.
-    _cluster: Cluster,
+    cluster: Cluster,
 }
 
 impl Client {
@@ -105,13 +111,13 @@ impl Client {
         let cluster = Cluster::of(env, context, args.timeout)?;
         let session = open_session(&cluster).await?;
         let set = session.set(set).await.map_err(failed)?;
-        Ok(Self { env: env.clone(), session, set, args, _cluster: cluster })
+        Ok(Self { env: env.clone(), session, set, args, cluster })
     }
 
     /// Messages are numbered from `first`. The number chooses the key, and is the value of an ask.
     async fn generate(self: Arc<Self>, load: Load, first: u64) -> CtlResult<Work> {
         let tasks = match load {
-            Load::Tells => 1,
+            Load::Tells | Load::Journal | Load::Records => 1,
             // One thread is left to the session's driver.
             Load::Columns => u32::from(self.args.client_threads - 1).max(1),
             Load::Asks => self.args.window,
@@ -123,7 +129,8 @@ impl Client {
             let (client, done, first) = (self.clone(), done.clone(), first + (task << 40));
             let generate = async move {
                 let outcome = match load {
-                    Load::Tells => client.tell_until(first, end).await,
+                    Load::Tells | Load::Journal => client.tell_until(first, end).await,
+                    Load::Records => client.produce_until(first, end).await,
                     Load::Columns => client.tell_columns_until(first, end).await,
                     Load::Asks => client.ask_until(first, end).await,
                     Load::BatchedAsks => client.ask_batches_until(first, end).await,
@@ -155,6 +162,25 @@ impl Client {
             self.session.flush().await.map_err(failed)
         };
         self.env.timeout_at(end + self.args.timeout, telling).await.map_err(failed)??;
+        Ok(next - first)
+    }
+
+    async fn produce_until(&self, first: u64, end: Instant) -> CtlResult<u64> {
+        let (payload, mut next) = (AMOUNT.to_le_bytes(), first);
+        let mut records = vec![Record::new(0, 0, Add::KIND, &payload); self.args.batch as usize];
+        let producing = async {
+            let name = format!("bench-{first}");
+            let mut producer = self.cluster.client.producer(COUNTER, &name, self.args.timeout).await?;
+            while next == first || self.env.now() < end {
+                for record in &mut records {
+                    (record.position, record.key) = (next, random_key(next, self.args.actors));
+                    next += 1;
+                }
+                producer.send(0, &records).await?;
+            }
+            producer.flush().await
+        };
+        self.env.timeout_at(end + self.args.timeout, producing).await.map_err(failed)?.map_err(failed)?;
         Ok(next - first)
     }
 

@@ -214,6 +214,8 @@ impl Bench<'_> {
         match (kind, rate, &self.ranking) {
             (Kind::Tells, ..) => clients::tells(&run, Load::Tells).await,
             (Kind::Columns, ..) => clients::tells(&run, Load::Columns).await,
+            (Kind::Journal, ..) => clients::tells(&run, Load::Journal).await,
+            (Kind::Producer, ..) => clients::tells(&run, Load::Records).await,
             (Kind::Asks, ..) => clients::asks(&run, Load::Asks).await,
             (Kind::BatchedAsks, ..) => clients::asks(&run, Load::BatchedAsks).await,
             (Kind::Latency, Some(rate), _) => open_loop::latency(&run, rate).await,

@@ -17,6 +17,10 @@ pub(super) enum Kind {
     Tells,
     /// Tells from clients, with `tell_columns`.
     Columns,
+    /// Tells from clients to a `journal` set.
+    Journal,
+    /// Records of producers to a `journal` set.
+    Producer,
     /// Pipelined asks from clients.
     Asks,
     /// Asks from clients, with `ask_many`.
@@ -69,7 +73,7 @@ impl Kind {
     pub(super) fn baseline(self) -> Option<Self> {
         match self {
             Self::Link | Self::Tells | Self::Columns => Some(Self::Quic),
-            Self::Asks | Self::BatchedAsks => Some(Self::Tells),
+            Self::Journal | Self::Producer | Self::Asks | Self::BatchedAsks => Some(Self::Tells),
             Self::BankZipf => Some(Self::Bank),
             Self::SumsZipf | Self::SumsCombined => Some(Self::Sums),
             Self::Long => Some(Self::Short),

@@ -5,16 +5,18 @@ use std::time::Duration;
 use ringfleet_abi::hash::mix64;
 use ringfleet_actor::AnyMessage;
 use ringfleet_client::{Session, Tell};
-use ringfleet_commands::cmd::apply::apply;
+use ringfleet_commands::cmd::apply::apply_with_policy;
 use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_env::Env;
-use ringfleet_proto::control::{ActorSet, Keys};
+use ringfleet_proto::control::{ActorSet, Durability, Keys, PlacementPolicy};
 
 use super::{ATTEMPT, ClusterArgs, failed};
 use crate::testbed::Testbed;
 
 /// Asks in one call of [`ask_all`].
 const READ_BATCH: u64 = 16_384;
+/// Checkpoints cost by time and not by message, so a durable set takes only those that its journal asks for.
+const CHECKPOINT_INTERVAL_MS: u32 = 3_600_000;
 
 /// One row on a cluster that has no sets.
 pub(super) struct Run<'a> {
@@ -24,13 +26,25 @@ pub(super) struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Creates a set of `--actors` dense keys on one node.
+    /// Creates a volatile set of `--actors` dense keys on one node.
     pub(super) async fn create(&self, name: &str, actor_type: &str, node: &str) -> CtlResult {
-        let mut set = ActorSet::new(name, actor_type);
+        self.create_as(Durability::Volatile, name, actor_type, node).await
+    }
+
+    pub(super) async fn create_as(
+        &self,
+        durability: Durability,
+        name: &str,
+        actor_type: &str,
+        node: &str,
+    ) -> CtlResult {
+        let (mut set, mut policy) = (ActorSet::new(name, actor_type), PlacementPolicy::default());
+        set.spec.durability = durability;
+        policy.recovery.interval_ms = (durability != Durability::Volatile).then_some(CHECKPOINT_INTERVAL_MS);
         set.spec.keys = Keys::Dense { count: self.args.actors.into() };
         set.spec.shards = self.args.actors.min(self.args.shards.into()) as u16;
         set.spec.placement.nodes = vec![node.to_owned()];
-        apply(&self.bed.cluster, set, "bench cluster", true).await.map(drop)
+        apply_with_policy(&self.bed.cluster, set, policy, "bench cluster", true).await.map(drop)
     }
 
     /// Asks every actor of a set from [`Run::create`], which also activates it.

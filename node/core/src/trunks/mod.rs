@@ -221,6 +221,12 @@ impl Trunks {
         std::mem::replace(&mut self.stats, next)
     }
 
+    /// Whether a run for several workers has come undivided since the last call.
+    #[cfg(test)]
+    pub fn has_divided(&mut self) -> bool {
+        std::mem::take(&mut self.groups).iter().next().is_some()
+    }
+
     pub fn mark_stale(&mut self) {
         self.is_stale = true;
     }

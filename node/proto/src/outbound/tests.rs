@@ -8,15 +8,15 @@ use crate::limits::{EGRESS_RESERVE, GIVEN_UP_CHANNEL_MAX};
 use crate::now::NS_PER_MS;
 use crate::wire::{Answer, Frame, RunHeader, decode};
 
-const A: Incarnation = Incarnation(1);
+pub(super) const A: Incarnation = Incarnation(1);
 const B: Incarnation = Incarnation(2);
 
-fn shard(index: u16) -> ShardId {
+pub(super) fn shard(index: u16) -> ShardId {
     ShardId::new(SetId(1), ShardIndex(index))
 }
 
 /// A view in which every shard of set 1 is at `owner` with `epoch`.
-fn view(index: u64, owner: Incarnation, epoch: u64, members: &[Incarnation]) -> NodeView {
+pub(super) fn view(index: u64, owner: Incarnation, epoch: u64, members: &[Incarnation]) -> NodeView {
     let member = |incarnation: &Incarnation| MemberView {
         node: incarnation.0 as u32,
         name: "n".into(),
@@ -65,7 +65,7 @@ fn view(index: u64, owner: Incarnation, epoch: u64, members: &[Incarnation]) -> 
     }
 }
 
-fn at_ms(ms: u64) -> Now {
+pub(super) fn at_ms(ms: u64) -> Now {
     Now::new(ms * NS_PER_MS, ms)
 }
 

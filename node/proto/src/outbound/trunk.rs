@@ -10,6 +10,8 @@
 //! ```
 
 mod leave;
+#[cfg(test)]
+mod tests;
 mod unwritten;
 
 use std::collections::VecDeque;

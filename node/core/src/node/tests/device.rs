@@ -1,5 +1,6 @@
 //! A device that handles in order, refuses when it is told to, and sends on.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use ringfleet_abi::answer::STAMP_RETURNED;
@@ -8,7 +9,7 @@ use ringfleet_abi::{
     Status, TransferError, Verdict, VerdictBody, WorkerIndex,
 };
 use ringfleet_proto::durable::ShardImage;
-use ringfleet_runs::{Destination, Sorter};
+use ringfleet_runs::{Destination, Divider, Sorter};
 
 use super::net::{fields, payload};
 use super::rng::Rng;
@@ -172,6 +173,7 @@ pub struct Device {
     pub skipped: u64,
     pub returned: u64,
     now_ns: u64,
+    divider: RefCell<Divider>,
 }
 
 impl Device {
@@ -224,6 +226,7 @@ impl Device {
             skipped: 0,
             returned: 0,
             now_ns: 0,
+            divider: RefCell::default(),
         }
     }
 
@@ -253,7 +256,10 @@ impl Device {
             let stretch;
             (stretch, rest) = rest.split_at(rest.iter().position(is_other).unwrap_or(rest.len()));
             match Sorter::default().sort(stretch.iter(), 2, destination) {
-                Some(bundle) => proto.handle_bundle(now, index, bundle),
+                Some(mut bundle) => {
+                    self.divider.borrow_mut().divide_bundle(&mut bundle);
+                    proto.handle_bundle(now, index, bundle);
+                }
                 None => proto.handle_egress(now, index, stretch),
             }
         }

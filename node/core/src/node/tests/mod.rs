@@ -12,6 +12,7 @@ mod leaving;
 mod lost;
 mod migration;
 mod net;
+mod pipe;
 mod rng;
 mod scenarios;
 mod topics;

@@ -15,6 +15,7 @@ use ringfleet_proto::wire::{Frame, PROTOCOL_MAX, PROTOCOL_MIN, decode_at};
 use super::device::{Checker, Device};
 use super::durability::Groups;
 use super::migration::Migrations;
+use super::pipe::Pipe;
 use super::rng::Rng;
 use super::topics::{Reader, stretched, whole};
 use crate::action::Action;
@@ -43,13 +44,6 @@ pub fn fields(envelope: &Envelope) -> (u64, u64, u32) {
 pub enum End {
     Node(usize),
     Client(usize),
-}
-
-/// One direction of one lane.
-#[derive(Debug, Default)]
-struct Pipe {
-    frames: VecDeque<(u64, Vec<u8>)>,
-    last_ns: u64,
 }
 
 #[derive(Debug)]
@@ -725,24 +719,23 @@ impl Net {
         let now = self.now();
         let id = Self::link_id(wire, end);
         while self.wires[wire].up[end] && !self.wires[wire].cut {
-            let pipe = &mut self.wires[wire].pipes[end][lane as usize];
-            if pipe.frames.front().is_none_or(|(due, _)| *due > now.mono_ns) {
-                return;
-            }
             if let End::Node(at) = of
                 && lane == Lane::Data
                 && !self.nodes[at].proto.can_read_data(now, id)
             {
                 return;
             }
-            let (_, frame) = self.wires[wire].pipes[end][lane as usize].frames.pop_front().expect("seen");
+            let Some(frame) = self.wires[wire].pipes[end][lane as usize].pop(now.mono_ns) else { return };
             match of {
+                End::Node(at) if lane == Lane::Data => {
+                    self.nodes[at].proto.handle_read_frame(now, id, frame).expect("peers keep to the protocol");
+                }
                 End::Node(at) => {
-                    self.nodes[at].proto.handle_frame(now, id, lane, &frame).expect("peers keep to the protocol");
+                    self.nodes[at].proto.handle_frame(now, id, lane, &frame.bytes).expect("peers keep to the protocol");
                 }
                 End::Client(at) => {
                     let End::Node(node) = self.wires[wire].ends[1 - end] else { return };
-                    let peer = Incarnation(self.nodes[node].incarnation);
+                    let (peer, frame) = (Incarnation(self.nodes[node].incarnation), frame.bytes);
                     if self.read_published(peer, &frame) {
                         continue;
                     }
@@ -772,10 +765,7 @@ impl Net {
             return;
         }
         let due = self.delay();
-        let pipe = &mut self.wires[wire].pipes[1 - from_end][lane as usize];
-        let due = due.max(pipe.last_ns);
-        pipe.last_ns = due;
-        pipe.frames.push_back((due, frame));
+        self.wires[wire].pipes[1 - from_end][lane as usize].push(due, frame);
     }
 
     fn run_node(&mut self, at: usize) {
@@ -830,6 +820,9 @@ impl Net {
                     let (wire, end) = ((link.0 / 2) as usize, (link.0 % 2) as usize);
                     assert_eq!(self.wires[wire].ends[end], End::Node(at));
                     self.send(wire, end, lane, frame);
+                }
+                Action::SendRows { link, rows } => {
+                    rows.for_each(|frame| self.send((link.0 / 2) as usize, (link.0 % 2) as usize, Lane::Data, frame));
                 }
                 Action::Connect { incarnation, addr, .. } => {
                     let to: usize = addr.parse().expect("an index");

@@ -51,6 +51,18 @@ fn in_steady_state_messages_travel_in_trunks_and_an_idle_trunk_ends() {
 }
 
 #[test]
+fn in_steady_state_only_the_readers_of_links_divide_rows_among_workers() {
+    let has_divided = |net: &mut Net| net.nodes.iter_mut().fold(false, |any, it| it.proto.trunks.has_divided() | any);
+    for seed in seeds(2) {
+        let mut net = with_trunks(seed, ROOMY);
+        assert!(has_divided(&mut net), "seed {seed}: a reader has no table at first");
+        stats(&mut net);
+        load(&mut net, 1_000, 50);
+        assert!(stats(&mut net).messages > 5_000 && !has_divided(&mut net), "seed {seed}");
+    }
+}
+
+#[test]
 fn a_hung_device_does_not_delay_the_acknowledgements_of_another() {
     for seed in seeds(3) {
         let mut net = with_trunks(seed, Shape { nodes: 1, clients: 1, devices: 2, ..ROOMY });

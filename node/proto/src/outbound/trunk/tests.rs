@@ -68,7 +68,8 @@ fn rows_that_other_threads_divide_count_and_write_give_the_same_runs_and_positio
         let mut step = |keys: Range<u64>, answer: Answer| {
             let run = Run::of(&messages(keys, bytes));
             let ahead = divider.divide(SET, &run);
-            let rests = [client.enqueue_mixed(SET, run.clone(), |_, _, _| {}), node.enqueue_divided(SET, run, Some(ahead))];
+            let rests =
+                [client.enqueue_mixed(SET, run.clone(), |_, _, _| {}), node.enqueue_divided(SET, run, Some(ahead))];
             let [expected, rest] = rests.map(|rest| rest.map(|run| run.iter().collect::<Vec<_>>()));
             assert_eq!(rest, expected);
             let [expected, seen] = [&mut client, &mut node].map(|outbound| {
