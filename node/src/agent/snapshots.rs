@@ -45,11 +45,20 @@ pub(super) struct Snapshots {
     is_stale: bool,
     /// The failures of actors since the last snapshot.
     faults: Faults,
+    /// The search for failed shards visits every shard, so after one that found none the next waits until then.
+    search_at: Instant,
 }
 
 impl Snapshots {
     pub fn new(env: &Env, shared: Arc<Shared>) -> Self {
-        Self { env: env.clone(), shared, taken_at: env.now(), is_stale: true, faults: Faults::default() }
+        Self {
+            env: env.clone(),
+            shared,
+            taken_at: env.now(),
+            is_stale: true,
+            faults: Faults::default(),
+            search_at: Instant::ZERO,
+        }
     }
 
     pub fn mark_stale(&mut self) {
@@ -79,7 +88,8 @@ impl Snapshots {
         (self.taken_at, self.is_stale) = (now, false);
         let (ledger, counters, code_changes) =
             (from.proto.ledger(), from.devices.counters(), from.devices.code_changes());
-        let (load, actors_by_set) = (self.load(&ledger, &counters, from), actors_by_set(from));
+        let shards_failed = self.shards_failed(now, from.proto);
+        let (load, actors_by_set) = (self.load(&ledger, &counters, shards_failed, from), actors_by_set(from));
         let shards_detoured = from.proto.shards_detoured() as u64;
         from.storage.iter().for_each(|storage| storage.show(from.proto));
         self.audit_denials(from);
@@ -114,7 +124,18 @@ impl Snapshots {
         Some(load)
     }
 
-    fn load(&self, ledger: &Ledger, counters: &[Vec<WorkerCounters>], from: &Sources<'_>) -> Load {
+    fn shards_failed(&mut self, now: Instant, proto: &NodeProto) -> u32 {
+        if now < self.search_at {
+            return 0;
+        }
+        let failed = proto.shards_failed();
+        if failed == 0 {
+            self.search_at = now + TURN_MAX;
+        }
+        failed as u32
+    }
+
+    fn load(&self, ledger: &Ledger, counters: &[Vec<WorkerCounters>], shards_failed: u32, from: &Sources<'_>) -> Load {
         let mut workers = WorkerCounters::default();
         counters.iter().flatten().for_each(|worker| workers.add(worker));
         let in_flight = u64::try_from(workers.in_flight()).unwrap_or(0);
@@ -130,7 +151,7 @@ impl Snapshots {
             escalations: workers.escalations,
             memory_used_bytes: workers.actor_bytes_now,
             conditions: crate::conditions::current(&self.shared, from.view),
-            shards_failed: from.proto.shards_failed() as u32,
+            shards_failed,
         }
     }
 

@@ -49,7 +49,9 @@ impl Outbound {
     /// The messages that are not sent yet, by sending set; windows bound the sent ones. The sum is exact. Its split is sampled, which
     /// keeps the accounting off the message path.
     pub fn unsent_by_set(&self) -> BTreeMap<SetId, u64> {
-        let channels = self.channels.iter().map(|channel| (&channel.unacked, channel.unexecuted()));
+        let in_trunks: usize = self.trunks.all.iter().map(|trunk| trunk.rows.len() - trunk.abandoned).sum();
+        let channels = if in_trunks == self.total { &[] } else { &self.channels[..] };
+        let channels = channels.iter().map(|channel| (&channel.unacked, channel.unexecuted()));
         let queues = channels.chain(self.trunks.all.iter().map(|trunk| (&trunk.rows, trunk.kept_sent())));
         let mut left: usize = queues.clone().map(|(queue, sent)| queue.len() - sent).sum();
         let stride = left.div_ceil(SAMPLES) | 1;

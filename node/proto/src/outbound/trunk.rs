@@ -71,7 +71,7 @@ pub(super) struct Trunk {
     /// The shard of each row, or `NO_SHARD` for one that was sent and whose channel has left.
     pub shards: VecDeque<u16>,
     /// How many of those are `NO_SHARD`.
-    abandoned: usize,
+    pub abandoned: usize,
     /// How many rows have been handled, accepted and sent.
     handled: u64,
     accepted: u64,
