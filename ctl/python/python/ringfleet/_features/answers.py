@@ -1,0 +1,130 @@
+"""Turns replies and published messages back into columns with the user's names."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from typing import TYPE_CHECKING, Any
+
+from .batches import columns_of
+from .entry_code import MODE, message_names
+from .plan import Plan
+from .steps import CAUSES
+from .training import details_of
+
+if TYPE_CHECKING:
+    from .._blocking import Connection
+
+# Those of a topic's batch before the fields: offset, timestamp, set and key.
+_TOPIC_COLUMNS = 4
+
+
+def named(columns: dict[str, Any], fields: dict[str, str]) -> dict[str, Any]:
+    """Without the library's own fields. One that the plan does not know is of another deployment, and keeps its name."""
+    import pyarrow
+
+    names, found = {field: name for name, field in fields.items()}, {}
+    for field, it in columns.items():
+        offsets = columns.get(f"{field}.offset_s")
+        if offsets is not None and offsets.null_count == len(offsets):
+            it = it.cast(pyarrow.timestamp(it.type.unit))
+        elif pyarrow.types.is_floating(it.type):
+            it = it.fill_null(float("nan"))
+        if not field.startswith("_") and not field.endswith(".offset_s"):
+            found[names.get(field, field)] = it
+    return found
+
+
+def merged(replies: Any) -> dict[str, Any]:
+    """The columns of `ask_table`, which has some for each kind of reply if a deployment has come in between."""
+    from pyarrow import compute
+
+    columns = columns_of(replies)
+    if not any(re.match(r"Answer_\w+\.", it) for it in columns) or "message" not in columns:
+        return columns
+    found: dict[str, Any] = {}
+    for name, it in columns.items():
+        if field := name.partition(".")[2]:
+            found[field] = compute.coalesce(it, found[field]) if field in found and found[field].type == it.type else it
+    return found
+
+
+def stacked(tables: list[Any]) -> Any:
+    import pyarrow
+
+    return pyarrow.concat_tables(tables, promote_options="permissive") if tables else pyarrow.table({})
+
+
+def _published(cluster: Connection, topic: str) -> dict[str, Any]:
+    """All that a durable topic has, by message. `_sequence` is the publisher's key, and `_offset` the place in the topic."""
+    import pyarrow
+
+    reader, tables = cluster.read_topic(topic), defaultdict(list)
+    end = reader.end
+    while reader.offset < end:
+        for batch in reader.read_batches():
+            table = batch.to_arrow()
+            own = {"_offset": table.column(0).cast(pyarrow.int64()), "_sequence": table.column(_TOPIC_COLUMNS - 1)}
+            tables[batch.message].append(pyarrow.table(own | dict(list(columns_of(table).items())[_TOPIC_COLUMNS:])))
+    return {message: stacked(it) for message, it in tables.items()}
+
+
+def served(cluster: Connection, plan: Plan, topic: str) -> Any:
+    """The answers or the log, in the order of the events."""
+    import pyarrow
+    from pyarrow import compute
+
+    pages = defaultdict(list)
+    for message, table in sorted(_published(cluster, topic).items(), key=lambda it: (len(it[0]), it[0])):
+        pages[tuple(message.split("_")[:2])].append(table.sort_by("_sequence"))
+    tables, fields = [], plan.streams[plan.answered].fields | plan.outputs()
+    for own in pages.values():
+        # Retention may have taken an event's first pages.
+        whole = min(own, key=len)["_sequence"].combine_chunks()
+        own = [it if len(it) == len(whole) else it.filter(compute.is_in(it["_sequence"], whole)) for it in own]
+        columns = {name: it for page in own for name, it in columns_of(page).items()}
+        found = {"_sequence": columns["_sequence"].cast(pyarrow.int64())}
+        found |= {name: columns[name] for name in ["_arrived_ms"] if name in columns} | named(columns, fields)
+        for name, (part, at) in plan.places().items():
+            if f"_part{part.number}_rows" in columns and name in found:
+                found |= details_of(name, at, *(columns[f"_part{part.number}_{it}"] for it in ("rows", "newest_ms", "inexact")))
+        tables.append(pyarrow.table(found))
+    return stacked(tables).sort_by("_sequence") if tables else pyarrow.table({"_sequence": pyarrow.array([], pyarrow.int64())})
+
+
+def cause_of(fault: str, code: int | None, file: str | None, line: int | None) -> str:
+    if fault.startswith("user") and code in CAUSES:
+        return CAUSES[code]
+    return f"a function fails with {fault}" + (f" at {file}:{line}" if file else "")
+
+
+def skipped(cluster: Connection, plan: Plan) -> Any:
+    import pyarrow
+
+    streams, tables = {message: name for name, message in message_names(plan).items()}, []
+    for message, table in _published(cluster, f"{plan.name}.skipped").items():
+        relayed = re.fullmatch(r"Relayed(\d+)", message)
+        stream = list(plan.streams)[int(relayed[1])] if relayed else streams.get(message, message)
+        prefix, columns = "message.event." if relayed else "message.", columns_of(table)
+        event = {name.removeprefix(prefix): it for name, it in columns.items() if name.startswith(prefix) and MODE not in name}
+        faults = zip(*(columns[it].to_pylist() for it in ("fault", "code", "file", "line")), strict=True)
+        own = {"_offset": columns["_offset"], "_stream": [stream] * len(table), "_cause": [cause_of(*it) for it in faults]}
+        tables.append(pyarrow.table(own | named(event, plan.streams[stream].fields if stream in plan.streams else {})))
+    if not tables:
+        return pyarrow.table(dict.fromkeys(("_stream", "_cause"), pyarrow.array([], pyarrow.string())))
+    return stacked(tables).sort_by("_offset").drop_columns("_offset")
+
+
+def unanswered(actors: Any, plan: Plan) -> Any:
+    """From the export of their gathering actors."""
+    import pyarrow
+
+    schema, columns = plan.streams[plan.answered], columns_of(actors.sort_by("key"))
+    event = named({name.removeprefix("opened.event."): it for name, it in columns.items() if name.startswith("opened.event.")}, schema.fields)
+    missing: list[list[str]] = [[] for _ in range(len(actors))]
+    for part in (it for it in plan.parts if not it.is_pending):
+        rows = zip(columns[f"part{part.number}.rows"].to_pylist(), *(event[it].to_pylist() for it in part.on), strict=True)
+        for sets, (count, *key) in zip(missing, rows, strict=True):
+            sets += [plan.set_of(part)] if count < 0 and all(it not in (None, "") for it in key) else []
+    own = {"_sequence": columns["key"].cast(pyarrow.int64()), "_missing": pyarrow.array(missing, pyarrow.list_(pyarrow.string()))}
+    return pyarrow.table(own | event)

@@ -1,0 +1,218 @@
+"""Reads tables and files as Arrow batches of a bounded size, and keeps batches for another pass."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import tempfile
+from collections.abc import Collection, Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+from .._convert import arrow_stream, column_names, is_a
+from .._errors import InvalidError
+from .._reading import paths_of
+from .._types import Table
+
+BATCH_ROWS = 1 << 16
+_TEXT_BLOCK_BYTES = 4 << 20
+_FORMATS = {".parquet": "parquet", ".pq": "parquet", ".csv": "csv", ".tsv": "tsv", ".jsonl": "jsonl", ".ndjson": "jsonl"}
+
+
+def _files(path: Path) -> Iterator[tuple[Path, dict[str, object]]]:
+    """Each file, with the columns that folders such as `day=1` give it."""
+    from pyarrow import dataset
+
+    if not path.is_dir():
+        yield path, {}
+        return
+    if (path / "_delta_log").exists() or (path / ".hoodie").exists():
+        raise InvalidError(f"{path} also holds deleted rows; read it with its own library, and pass the table")
+    files = [it for it in path.rglob("*") if it.is_file()]
+    files = [it for it in files if not any(name[0] in "._" for name in it.relative_to(path).parts)]
+    if not files:
+        raise InvalidError(f"{path} has no files")
+    # `part.2` comes before `part.10`.
+    names = [str(it) for it in sorted(files, key=lambda it: [(len(name), name) for name in it.parts])]
+    parts = dataset.HivePartitioning.discover()
+    found = dataset.dataset(names, format="parquet" if _format(files[0]) == "parquet" else "csv", partitioning=parts, partition_base_dir=str(path))
+    for fragment in found.get_fragments():
+        yield Path(fragment.path), dataset.get_partition_keys(fragment.partition_expression)
+
+
+def _format(file: Path) -> str:
+    with open(file, "rb") as opened:
+        is_parquet = opened.read(4) == b"PAR1"
+    found = "parquet" if is_parquet else next((_FORMATS[it] for it in file.suffixes[::-1] if it in _FORMATS), None)
+    if found is None:
+        raise InvalidError(f"{file} is no Parquet file, and its name ends in neither .csv, .tsv nor .jsonl")
+    return found
+
+
+def _of_file(file: Path, wanted: Collection[str], is_whole: bool) -> Iterator[Any]:
+    import pyarrow
+    from pyarrow import csv, json, parquet
+
+    if (form := _format(file)) == "parquet":
+        opened = parquet.ParquetFile(file, buffer_size=1 << 20, pre_buffer=False)
+        names = [it for it in opened.schema_arrow.names if is_whole or it in wanted]
+        yield pyarrow.RecordBatch.from_pylist([], opened.schema_arrow).select(names)
+        yield from opened.iter_batches(BATCH_ROWS, columns=names, use_threads=False)
+    elif form == "jsonl":
+        yield from json.read_json(file).to_batches()
+    else:
+        # As text, so that "007" stays a text, and a bad value spoils only its row.
+        texts = csv.ConvertOptions(column_types=dict.fromkeys(wanted, pyarrow.string()))
+        texts.strings_can_be_null, texts.null_values = True, [""]
+        parsing = csv.ParseOptions(delimiter="\t" if form == "tsv" else ",", newlines_in_values=True)
+        reader = csv.open_csv(file, csv.ReadOptions(block_size=_TEXT_BLOCK_BYTES, use_threads=False), parsing, texts)
+        yield pyarrow.RecordBatch.from_pylist([], reader.schema)
+        yield from reader
+
+
+def _of_files(paths: list[str], wanted: Collection[str], is_whole: bool) -> Iterator[Any]:
+    import pyarrow
+
+    for path in paths:
+        try:
+            for file, constants in _files(Path(path)):
+                for batch in _of_file(file, wanted, is_whole):
+                    more = {name: it for name, it in constants.items() if name not in batch.schema.names}
+                    arrays = [*batch.columns, *(pyarrow.repeat(it, len(batch)) for it in more.values())]
+                    yield pyarrow.RecordBatch.from_arrays(arrays, [*batch.schema.names, *more])
+        except (OSError, pyarrow.ArrowException) as error:
+            raise InvalidError(f"{path}: {error}") from None
+
+
+def _of_table(table: Any, wanted: Collection[str], is_whole: bool) -> Iterator[Any]:
+    import pyarrow
+
+    names, used = column_names(table), None
+    if names is not None:
+        # The index of pandas, whose levels come last, is kept as an index.
+        own = len(table.columns) if is_a(table, "pandas", "DataFrame") else len(names)
+        used = [at for at, name in enumerate(names) if name in wanted or (is_whole and at < own)]
+        used = used or list(range(own))[:1]
+    reader = pyarrow.RecordBatchReader._import_from_c_capsule(arrow_stream(table, used))
+    yield pyarrow.RecordBatch.from_pylist([], reader.schema)
+    yield from reader
+
+
+def is_in_memory(data: object) -> bool:
+    return any(is_a(data, *it) for it in (("pandas", "DataFrame"), ("polars", "DataFrame"), ("pyarrow", "Table")))
+
+
+def has_texts_only(data: object) -> bool:
+    """Whether these are files whose wanted columns come as text."""
+    paths = paths_of(data)
+    return paths is not None and _format(next(_files(Path(paths[0])))[0]) in ("csv", "tsv")
+
+
+def batches_of(data: object, wanted: Collection[str], *, is_whole: bool = False) -> Iterator[Any]:
+    """At least one batch, with those of the wanted columns that there are, or with all."""
+    paths, last, has_rows = paths_of(data), None, False
+    for last in _of_table(data, wanted, is_whole) if paths is None else _of_files(paths, wanted, is_whole):
+        has_rows |= len(last) > 0
+        yield from (last.slice(start, BATCH_ROWS) for start in range(0, len(last), BATCH_ROWS))
+    if not has_rows:
+        if last is None:
+            raise InvalidError(f"{data} has no rows, so its columns are unknown")
+        yield last
+
+
+class Spool:
+    """Batches of one schema. They go to a temporary file once they exceed `memory_bytes`."""
+
+    def __init__(self, memory_bytes: float) -> None:
+        self.schema: Any = None
+        self._room, self._rows = memory_bytes, 0
+        self._held: list[Any] = []
+        self._file: Any = None
+        self._writer: Any = None
+
+    def add(self, batch: Any) -> None:
+        import pyarrow
+
+        self.schema = batch.schema if self.schema is None else self.schema
+        if batch.schema != self.schema:
+            try:
+                table = pyarrow.table(batch).select(self.schema.names)
+                batch = pyarrow.RecordBatch.from_arrays([it.combine_chunks() for it in table.cast(self.schema)], schema=self.schema)
+            except (KeyError, pyarrow.ArrowException) as error:
+                raise InvalidError(f"the files differ in their columns: {error}") from None
+        self._held.append(batch)
+        self._room, self._rows = self._room - batch.nbytes, self._rows + len(batch)
+        if self._room < 0:
+            if self._file is None:
+                self._file = tempfile.TemporaryFile()  # noqa: SIM115
+                self._writer = pyarrow.ipc.new_stream(pyarrow.OSFile(self._path(), "wb"), self.schema)
+            while self._held:
+                self._writer.write_batch(self._held.pop(0))
+
+    def _path(self) -> str:
+        """The file has no name, so that it goes with the process. Each reader needs its own position in it."""
+        return f"/proc/{os.getpid()}/fd/{self._file.fileno()}"
+
+    def __iter__(self) -> Iterator[Any]:
+        import pyarrow
+
+        if self._file is None:
+            yield from self._held
+        else:
+            with pyarrow.OSFile(self._path()) as file:
+                yield from pyarrow.ipc.open_stream(file)
+
+    def __len__(self) -> int:
+        return self._rows
+
+    def columns(self) -> list[str]:
+        return list(self.schema.names)
+
+    def stream(self) -> object:
+        return reader_of(self).__arrow_c_stream__()
+
+
+def reader_of(batches: Iterable[Any]) -> Any:
+    """There is at least one batch."""
+    import pyarrow
+
+    rest = iter(batches)
+    first = next(rest)
+    return pyarrow.RecordBatchReader.from_batches(first.schema, itertools.chain([first], rest))
+
+
+def as_table(rows: Any, index: Any = None) -> Table:
+    """From a PyArrow table."""
+    import pyarrow
+
+    spool = Spool(float("inf"))
+    for batch in rows.to_batches() or [pyarrow.RecordBatch.from_pylist([], rows.schema)]:
+        spool.add(batch)
+    return Table(spool, index)
+
+
+def batch_of(columns: dict[str, Any]) -> Any:
+    import pyarrow
+
+    arrays = [it.combine_chunks() if isinstance(it, pyarrow.ChunkedArray) else it for it in columns.values()]
+    return pyarrow.RecordBatch.from_arrays(arrays, list(columns))
+
+
+def columns_of(batch: Any) -> dict[str, Any]:
+    return dict(zip(batch.schema.names, batch.columns, strict=True))
+
+
+def picked(columns: dict[str, Any], name: str, new_name: str) -> dict[str, Any]:
+    """A column under another name, with the offsets that belong to it if it has times."""
+    found = {new_name: columns[name]}
+    return found | ({f"{new_name}.offset_s": columns[f"{name}.offset_s"]} if f"{name}.offset_s" in columns else {})
+
+
+def spread(columns: dict[str, Any], is_there: Any) -> dict[str, Any]:
+    """Columns that have a row for each True in a NumPy mask, with nulls for each False."""
+    import pyarrow
+
+    if is_there.all():
+        return columns
+    places = pyarrow.array(is_there.cumsum() - 1, mask=~is_there)
+    return {name: it.take(places) for name, it in columns.items()}

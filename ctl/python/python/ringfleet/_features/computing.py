@@ -1,0 +1,113 @@
+"""Runs a user's functions over batches in this process, compiled as they are in a cluster, so with the same bits."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from .. import _history, _keys, _native
+from .._compiler.package import build
+from .._errors import ActorError, InvalidError
+from .._progress import metered
+from .._reading import Reading
+from .._types import Table
+from .batches import batch_of, columns_of, picked, spread
+from .code import Module, method
+from .columns import MESSAGE_BYTES_MAX, bytes_of
+
+_HEAD_BYTES = 8
+
+
+@dataclass(frozen=True)
+class Step:
+    """Computes one column. `write` gets the module, the target, and the source of each column that it `reads`."""
+
+    name: str
+    type: str
+    reads: Sequence[str]
+    write: Callable[[Module, str, Mapping[str, str]], list[str]]
+
+
+def _read_by(steps: Sequence[Step]) -> list[str]:
+    made = {it.name for it in steps}
+    return list(dict.fromkeys(name for it in steps for name in it.reads if name not in made))
+
+
+class _Stage:
+    """Steps whose inputs fit one message, and whose results another."""
+
+    def __init__(self, steps: Sequence[Step], kinds: Mapping[str, str]) -> None:
+        module, self._steps, self._reads = Module(), steps, _read_by(steps)
+        fields = [module.field(f"x{at}", kinds[name], is_required=True) for at, name in enumerate(self._reads)]
+        module.add("message", "Given", ["at_ms: int", *fields])
+        module.add("message", "End", ["at_ms: int"])
+        module.add("message", "Results", [module.field(f"v{at}", it.type) for at, it in enumerate(steps)])
+        values = {name: f"m.x{at}" for at, name in enumerate(self._reads)}
+        values |= {it.name: f"out.v{at}" for at, it in enumerate(steps)}
+        body = [line for it in steps for line in it.write(module, values[it.name], values)]
+        lines = method("on_given(self, m: Given, ctx: rf.Ctx)", ["out = Results()", *body, "ctx.reply(out)"])
+        lines += method("on_end(self, m: End, ctx: rf.Ctx)", ["ctx.reply(m)"])
+        module.add('actor("functions")', "Functions", lines)
+        self._package = build(module.run()["Functions"])
+
+    def _backfill(self, history: dict[str, Any], message: str, labels: Any, listed: int | None) -> tuple[Any, list[Any]]:
+        readings = [Reading(name, rows, "key", {}) for name, rows in (*history.items(), (message, labels))]
+        *events, asks = ((it, it.source(None)) for it in readings)
+        with metered(False) as meter:
+            settings = _history.settings("auto", "at_ms", None, 1024)
+            results, _, _, skipped = _native.backfill((self._package, _keys.NUMBERS), events, asks, [], settings, meter, listed).wait()
+        return results, skipped
+
+    def run(self, columns: dict[str, Any], rows: int) -> tuple[dict[str, Any], dict[int, str]]:
+        import numpy
+        import pyarrow
+
+        zeros = pyarrow.array(numpy.zeros(rows, "int64"))
+        given = {"key": zeros, "at_ms": zeros}
+        for at, name in enumerate(self._reads):
+            given |= picked(columns, name, f"x{at}")
+        batch, is_good, causes = batch_of(given), numpy.ones(rows, bool), {}
+        try:
+            results, _ = self._backfill({}, "Given", batch, None)
+        except ActorError:
+            # Only the faults of events are listed, and events are handled only up to the last label.
+            end = pyarrow.table({"key": [0], "at_ms": [1]})
+            for _, place, fault, line in self._backfill({"Given": batch}, "End", end, rows)[1]:
+                causes[int(place.split()[1]) - 1] = f"a function fails with {fault}" + (f" at {line}" if line else "")
+            is_good[list(causes)] = False
+            results, _ = self._backfill({}, "Given", batch.filter(is_good), None)
+        found = columns_of(batch_of(columns_of(pyarrow.table(Table(results)))))
+        named: dict[str, Any] = {}
+        for at, it in enumerate(self._steps):
+            named |= picked(found, f"v{at}", it.name)
+        return spread(named, is_good), causes
+
+
+class Steps:
+    """Each step may read the results of those before it. `kinds` has the types of the given columns."""
+
+    def __init__(self, steps: Sequence[Step], kinds: Mapping[str, str]) -> None:
+        kinds = {**kinds, **{it.name: it.type for it in steps}}
+
+        def fits(group: list[Step]) -> bool:
+            sizes = (_HEAD_BYTES + bytes_of(map(kinds.__getitem__, _read_by(group))), bytes_of(it.type for it in group))
+            return max(sizes) <= MESSAGE_BYTES_MAX
+
+        groups: list[list[Step]] = []
+        for step in steps:
+            if not fits([step]):
+                raise InvalidError(
+                    f"a function may read over {MESSAGE_BYTES_MAX} bytes of {len(step.reads)} columns and features; "
+                    "write the names that it reads as plain texts, or split it into several derived features"
+                )
+            groups[-1:] = [[*groups[-1], step]] if groups and fits([*groups[-1], step]) else [*groups[-1:], [step]]
+        self._stages = [_Stage(it, kinds) for it in groups]
+
+    def run(self, columns: dict[str, Any], rows: int) -> tuple[dict[str, Any], dict[int, str]]:
+        """The columns with the results, and why those of some rows are null."""
+        causes: dict[int, str] = {}
+        for stage in self._stages:
+            results, failed = stage.run(columns, rows)
+            columns, causes = columns | results, failed | causes
+        return columns, causes

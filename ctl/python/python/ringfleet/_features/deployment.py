@@ -1,0 +1,218 @@
+"""Brings a cluster to a definition, in steps between which it serves. A call that was cut off can be repeated."""
+
+from __future__ import annotations
+
+import re
+import time
+import warnings
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from .._compiler.package import build
+from .._errors import CompileError, InvalidError, RefusedError
+from .answer_code import write_model
+from .code import Module, method
+from .definition import Definition, Model
+from .filling import GapError, History, fill
+from .plan import Part, Plan, Scoring
+from .status import clock_of, deployed_plan, has_events, set_types
+
+if TYPE_CHECKING:
+    from .._blocking import Connection
+
+_SETTINGS = ("shards", "workers", "placement", "recovery", "expire_after")
+_SHARDS = 16
+# An event that some part has not answered stays this long for `unanswered`.
+_UNANSWERED_FOR = "7d"
+_SETTLE_S, _POLL_S = 10.0, 0.02
+# The library's own messages are all that a change can leave unread, and an event's columns are never removed.
+_CONSENT: dict[str, Any] = {"allow_drop": True, "drop_messages": True, "allow_misread": True, "exact": True}
+
+
+def topics(name: str) -> list[str]:
+    return [f"{name}.{it}" for it in ("skipped", "answer.skipped", "answers", "log")]
+
+
+def unfinished(cluster: Connection, plan: Plan) -> Any:
+    """The gathering actors of the events so far that have no answer, once their number has stopped falling."""
+    from pyarrow import compute
+
+    cluster.flush()
+    last, fewest, deadline = clock_of(cluster, plan, plan.answered)["tickets"], None, 0.0
+    while True:
+        actors = cluster.export(plan.answer_set).to_arrow()
+        actors = actors.filter(compute.and_not(compute.less_equal(actors["key"], last), actors["is_done"]))
+        if fewest is None or len(actors) < fewest:
+            fewest, deadline = len(actors), time.monotonic() + _SETTLE_S
+        # Those that have waited for longer will not finish either.
+        newest_s = (compute.max(actors["opened.arrived_ms"]).as_py() or 0) / 1000
+        is_stale = len(actors) and all(actors["is_open"].to_pylist()) and newest_s < time.time() - 6 * _SETTLE_S
+        if not len(actors) or is_stale or time.monotonic() > deadline:
+            return actors
+        time.sleep(_POLL_S)
+
+
+def _remove_unused(cluster: Connection, name: str, plan: Plan | None) -> None:
+    """The parts and models that the plan does not have. Without one, everything."""
+    used = {name, plan.answer_set, *map(plan.set_of, plan.parts)} if plan else set()
+    sets = [it for it, kind in set_types(cluster).items() if it == kind and re.fullmatch(rf"{name}(\.part\d+|\.answer)?", it)]
+    # Senders go before their receivers.
+    for it in sorted(set(sets) - used, key=lambda it: (it != name, it.endswith(".answer"))):
+        cluster._native.undeploy(it).wait()
+    cluster._native.undeploy(f"{name}.model").wait()
+    for table in cluster.tables():
+        if table.name.startswith(f"{name}.model-") and table.version and not table.sets:
+            # A checkpoint may still need it. Then a later deployment removes it.
+            with suppress(RefusedError):
+                cluster.delete_table(table.name)
+
+
+def delete(cluster: Connection, name: str) -> None:
+    _existing(cluster, name)
+    _remove_unused(cluster, name, None)
+    cluster._native.delete_topics(topics(name)).wait()
+
+
+def _existing(cluster: Connection, name: str) -> Plan | None:
+    if name not in set_types(cluster):
+        return None
+    try:
+        return deployed_plan(cluster, name)
+    except InvalidError:
+        raise RefusedError(f"the set `{name}` belongs to something else; give the features another name") from None
+
+
+def _put_model(cluster: Connection, name: str, model: Model) -> None:
+    """A table must be declared before it is put, and put before it is scored with. So a type without a set declares it."""
+    if any(it.name == model.scoring.table and it.version for it in cluster.tables()):
+        return
+    module, zeros = Module(), [0.0] * len(model.scoring.features)
+    write_model(module, model.scoring)
+    module.add("message", "Declare", [])
+    module.add(f"actor({name + '.model'!a})", "Declaring", method("on_declare(self, m: Declare, ctx: rf.Ctx)", [f"ctx.scores(_MODEL, {zeros})"]))
+    cluster._native.undeploy(f"{name}.model").wait()
+    cluster._native.deploy(f"{name}.model", build(module.run()["Declaring"]), "", "{}", None).wait()
+    cautions = cluster._native.put_table(model.scoring.table, model.file, model.note, None, None, model.options).wait()[1]
+    for caution in cautions:
+        warnings.warn(caution, stacklevel=5)
+
+
+def _note_waiting(definition: Definition, plan: Plan, serving: Scoring | None) -> None:
+    """A model that reads a feature which is not filled waits, and the one that is `serving` goes on."""
+    plan.waiting = definition.depending_on(name for name, (part, _) in plan.places().items() if part.is_pending)
+    plan.scoring = definition.model.scoring if definition.model else None
+    if plan.scoring and set(plan.scoring.features) & set(plan.waiting):
+        usable = definition.kinds_before(None).keys() - set(plan.waiting)
+        for name in (it for it in (serving.features if serving else ()) if it not in usable):
+            raise RefusedError(
+                f"the model that is serving reads {name!r}, and must go on until the new one's features are filled; "
+                "keep that feature as it is for now, and give a changed one another name"
+            )
+        plan.scoring = serving
+
+
+def _classes(definition: Definition, plan: Plan, new: Sequence[Part], retiring: Sequence[Part]) -> dict[str, Any]:
+    return definition.module(plan, new, retiring).run()
+
+
+def _check_compiles(classes: Mapping[str, Any], new: Sequence[Part]) -> None:
+    """So that an error leaves the cluster as it was."""
+    for name in ("Entry", "Gather", *(f"Part{it.number}" for it in new)):
+        try:
+            build(classes[name])
+        except CompileError as error:
+            if name == "Gather" and str(error).startswith("the state has"):
+                raise InvalidError("one event's features take over 4,096 bytes; split them among several `Features`") from None
+            raise
+
+
+def _settings(plan: Plan, *names: str) -> dict[str, Any]:
+    return {name: it for name, it in plan.settings.items() if name in names} | {"durability": "journal"}
+
+
+def _deploy_gather(cluster: Connection, plan: Plan, classes: Mapping[str, Any]) -> None:
+    settings = _settings(plan, "shards", "workers", "placement", "recovery")
+    cluster.deploy(classes["Gather"], on_failure="skip", expire_after=_UNANSWERED_FOR, **_CONSENT, **settings)
+
+
+def _deploy_entry(cluster: Connection, plan: Plan, classes: Mapping[str, Any]) -> None:
+    # One shard keeps the order of a source whose events have different keys.
+    cluster.deploy(classes["Entry"], on_failure="skip", shards=1, **_CONSENT, **_settings(plan, "placement", "recovery"))
+
+
+def _unfilled(cluster: Connection, plan: Plan) -> list[Part]:
+    """The parts that can take a history."""
+    is_live = {it: has_events(cluster, plan, it) for it in {part.stream for part in plan.parts if part.is_empty}}
+    return [it for it in plan.parts if it.is_pending or (it.is_empty and not is_live[it.stream])]
+
+
+def warm(cluster: Connection, definition: Definition, history: History) -> None:
+    old = deployed_plan(cluster, definition.name)
+    plan = definition.plan(old)
+    if (plan.features, plan.parts) != (old.features, old.parts):
+        raise RefusedError("other features are deployed than these; deploy them first")
+    if not (parts := _unfilled(cluster, plan)):
+        if any(it.is_empty and it.stream in history.rows for it in plan.parts):
+            raise RefusedError("events have been sent, which the history might repeat; deploy it with reset=True")
+        return
+    fill(cluster, definition, plan, parts, history)
+    _note_waiting(definition, plan, old.scoring)
+    classes = _classes(definition, plan, [], [])
+    if definition.model:
+        _put_model(cluster, plan.name, definition.model)
+    # The model comes last, when every event has its features.
+    _deploy_entry(cluster, plan, classes)
+    unfinished(cluster, plan)
+    _deploy_gather(cluster, plan, classes)
+    _remove_unused(cluster, plan.name, plan)
+
+
+def _planned(cluster: Connection, definition: Definition, old: Plan | None, log: bool | None, settings: Mapping[str, Any]) -> tuple[Plan, list[Part]]:
+    """With the new parts."""
+    plan = definition.plan(old)
+    plan.logs, plan.settings = plan.logs if log is None else log, {"shards": _SHARDS, **plan.settings, **settings}
+    new = [it for it in plan.parts if not old or it.number > old.parts_made]
+    is_running = old and (old.loaded or any(has_events(cluster, old, it) for it in old.streams))
+    for part in new:
+        part.is_pending = bool(is_running)
+    _note_waiting(definition, plan, old.scoring if old else None)
+    return plan, new
+
+
+def deploy(cluster: Connection, definition: Definition, history: History | None, log: bool | None, reset: bool, settings: Mapping[str, Any]) -> None:
+    for name in settings.keys() - _SETTINGS:
+        raise TypeError(f"unexpected keyword argument '{name}'")
+    old = _existing(cluster, definition.name)
+    old = None if reset else old
+    plan, new = _planned(cluster, definition, old, log, settings)
+    retiring = [it for it in (old.parts if old else ()) if all(it.number != kept.number for kept in plan.parts)]
+    classes = _classes(definition, plan, new, retiring)
+    _check_compiles(classes, new)
+    if history:
+        history.check(new)
+    if reset:
+        delete(cluster, plan.name)
+    # What an interrupted call has left.
+    _remove_unused(cluster, plan.name, old)
+    if definition.model and plan.scoring is definition.model.scoring:
+        _put_model(cluster, plan.name, definition.model)
+    _deploy_gather(cluster, plan, classes)
+    kept = dict(zip(topics(plan.name), (True, True, plan.publishes, plan.logs), strict=True))
+    cluster._native.keep_topics(plan.answer_set, [name for name, is_kept in kept.items() if is_kept]).wait()
+    for part in new:
+        cluster.deploy(classes[f"Part{part.number}"], **_settings(plan, *_SETTINGS))
+    if history and not old:
+        fill(cluster, definition, plan, new, history)
+        classes = _classes(definition, plan, [], [])
+    _deploy_entry(cluster, plan, classes)
+    if retiring:
+        unfinished(cluster, plan)
+    _remove_unused(cluster, plan.name, plan)
+    if history and old:
+        try:
+            warm(cluster, definition, history)
+        except GapError as error:
+            warnings.warn(f"{error}. Until then they are missing", stacklevel=3)
+    elif plan.waiting:
+        warnings.warn(f"{plan.waiting} are missing until `warm` has given them their history", stacklevel=3)

@@ -1,0 +1,173 @@
+"""Writes the entry. Any of its actors checks an event and passes it to the actor 0, which sends it on to all parts.
+
+So all parts get the events in one order. A user's function that fails does so before any part has heard of the event,
+and a handler sends all its messages or none.
+"""
+
+from __future__ import annotations
+
+import builtins
+import re
+from collections.abc import Mapping
+
+from .._actors import SENDS_MAX
+from .._errors import InvalidError
+from .._keys import text_hash
+from .code import Module, method, when
+from .columns import MESSAGE_BYTES_MAX, NANOS, Schema, bytes_of, capacity, identifiers
+from .feature import Input
+from .functions import Filter
+from .part_code import row_name
+from .plan import Loaded, Part, Plan
+
+MODE = "_ringfleet_mode"
+_PLAN_PAGE_BYTES = 480
+# Of the library's own fields in the messages that carry an event.
+_EVENT_HEAD_BYTES = 40
+_OWN_NAMES = re.compile(
+    r"rf|steps|nan|sqrt|date|datetime|Accepted|Clock|Entry|Finish|Gather|Opened|Page|PlanPage|PlanText|Status"
+    r"|(Answer|Answered|Log|Part|Relayed|Row)_?[0-9a-f]\w*"
+)
+
+
+def message_names(plan: Plan) -> dict[str, str]:
+    """That of each stream."""
+    taken = [it for it in identifiers(plan.streams).values() if hasattr(builtins, it) or _OWN_NAMES.fullmatch(it)]
+    return {name: f"x_{it}_" if it in taken else it for name, it in identifiers(plan.streams).items()}
+
+
+def write_messages(module: Module, plan: Plan) -> None:
+    for stream, schema in plan.streams.items():
+        if (size := bytes_of(schema.columns.values())) > MESSAGE_BYTES_MAX - _EVENT_HEAD_BYTES:
+            raise InvalidError(
+                f"an event of {stream!r} has {size} bytes, and a deployment takes {MESSAGE_BYTES_MAX - _EVENT_HEAD_BYTES};"
+                " declare shorter texts, as in rf.Bounded[str, 12], or split its columns among several streams"
+            )
+        time, *others = (module.field(schema.fields[name], kind) for name, kind in schema.columns.items())
+        module.add("message", message_names(plan)[stream], [time, f"{MODE}: _Byte = 0", *others])
+    event = f"event: {message_names(plan)[plan.answered]}"
+    module.add("message", "Opened", ["asker: rf.ReplyTo", "arrived_ms: int", "parts: int", event])
+
+
+def _unix_ms(schema: Schema) -> str:
+    time = f"e.{schema.fields[schema.time]}"
+    if schema.unit is None:
+        return f"steps.unix_ms({time})"
+    return f"round({time} * 1e6) // 1000" if schema.unit == "s" else f"{time} // {10**6 // NANOS[schema.unit]}"
+
+
+def _key(schema: Schema, columns: list[str]) -> tuple[str, str]:
+    """The condition that an event has the key, and its hash."""
+    values = {f"e.{schema.fields[it]}": capacity(schema.columns[it]) for it in columns}
+    exists = " and ".join(f"{it} is not None" + f" and {it} != ''" * bool(is_text) for it, is_text in values.items())
+    return exists, f"rf.key_hash({', '.join(values)})" if len(values) == 1 else f"rf.key_hash(({', '.join(values)}))"
+
+
+class _Stream:
+    """Writes the two handlers of a stream."""
+
+    def __init__(self, module: Module, plan: Plan, stream: str, inputs: Mapping[str, Input]) -> None:
+        self.module, self.plan, self.schema, self.inputs = module, plan, plan.streams[stream], inputs
+        self.number, self.is_answered = plan.number_of(stream), stream == plan.answered
+        self.values = {name: f"e.{field}" for name, field in self.schema.fields.items()}
+        self.counting = [it for it in plan.parts if it.stream == stream]
+        self.loaded = plan.loaded.get(stream, Loaded())
+
+    def _fill(self, part: Part, *, only_computed: bool = False) -> list[str]:
+        given = ((at, self.inputs.get(signature)) for at, (signature, _) in enumerate(part.inputs))
+        wanted = [(at, it) for at, it in given if it and not (only_computed and it.is_plain)]
+        return [line for at, it in wanted for line in self.module.assign(f"row{part.number}.x{at}", it, self.values)]
+
+    def check(self, check: Filter | None, max_ahead_ms: int | None) -> list[str]:
+        checks = []
+        if max_ahead_ms is not None:
+            checks += when(f"at_ms > ctx.now_ms() + {max_ahead_ms}", ["ctx.fail(steps.TOO_FAR_AHEAD)"])
+        if check:
+            holds = self.module.holds(check, self.values, self.schema.columns)
+            checks += when(f"not {holds}", ["ctx.fail(steps.FAILS_CHECK)"])
+        for part in self.counting:
+            if computed := self._fill(part, only_computed=True):
+                checks += [f"row{part.number} = {row_name(part)}(at_ms, 0)", *computed]
+        lines = [f"at_ms = {_unix_ms(self.schema)}", *when("at_ms < 0", ["ctx.fail(steps.TOO_EARLY)"])]
+        lines += [*when(f"e.{MODE} != steps.GET", checks), "asker = rf.ReplyTo()"]
+        lines += when(f"e.{MODE} != steps.TELL", ["asker = ctx.defer_reply()" if self.is_answered else "ctx.reply(Accepted())"])
+        lines += [f"ctx.tell({self.plan.name!a}, 0, Relayed{self.number}(asker, at_ms, e))"]
+        lines += when("ctx.key() != 0", ["ctx.stop()"])
+        return method(f"on_event{self.number}(self, e: {message_names(self.plan)[self.schema.name]}, ctx: rf.Ctx)", lines)
+
+    def _tell(self, part: Part, columns: list[str], condition: str, mode: str, middle: list[str]) -> list[str]:
+        (exists, key), row = _key(self.schema, columns), f"row{part.number}"
+        lines = [f"{row} = {row_name(part)}(m.at_ms, {mode}, self.tickets)", *middle]
+        return when(f"{condition} and {exists}", [*lines, f"ctx.tell({self.plan.set_of(part)!a}, {key}, {row})"])
+
+    def relay(self) -> list[str]:
+        clock, sends = f"self.clock{self.number}", []
+        for part in self.plan.parts:
+            counts, is_read = part in self.counting, self.is_answered and not part.is_pending
+            if counts and is_read and part.by == part.on:
+                mode = "steps.READ | (steps.COUNT if is_counted else 0)"
+                middle = [*when("is_counted", self._fill(part)), "parts += 1"]
+                sends.append(self._tell(part, part.by, "is_answered", mode, middle))
+                continue
+            if counts:
+                is_new = f" and m.at_ms >= max({clock}.cut_ms, {self.loaded.latest_ms})" * part.is_pending
+                sends.append(self._tell(part, part.by, f"is_counted{is_new}", "steps.COUNT", self._fill(part)))
+            if is_read:
+                sends.append(self._tell(part, part.on, "is_answered", "steps.READ", ["parts += 1"]))
+        if len(sends) >= SENDS_MAX:
+            raise InvalidError(
+                f"an event of {self.schema.name!r} needs {len(sends)} messages to its keys, and a deployment has room for "
+                f"{SENDS_MAX - 1}; lower the windows' `capacity`, so that several share a state"
+            )
+        lines = ["e = m.event", "self.begin_wave()"]
+        lines += [f"is_counted = e.{MODE} != steps.GET and m.at_ms >= {self.loaded.until_ms}"]
+        lines += when("is_counted", [f"{clock}.note(m.at_ms)"])
+        if self.is_answered:
+            lines += [f"is_answered, parts = is_counted or e.{MODE} != steps.TELL, 0", "self.tickets += 1"]
+            opened = "Opened(m.asker, ctx.now_ms(), parts, e)"
+            sends.append(when("is_answered", [f"ctx.tell({self.plan.answer_set!a}, self.tickets, {opened})"]))
+        lines += [line for send in sends for line in send]
+        return method(f"on_relayed{self.number}(self, m: Relayed{self.number}, ctx: rf.Ctx)", lines)
+
+
+def _write_clock(module: Module) -> None:
+    fields = [f"{name}: int" for name in ("latest_ms", "ties", "cut_ms", "cut_ties", "tickets")]
+    note = when("at_ms > self.latest_ms", ["self.latest_ms, self.ties = at_ms, 0"])
+    note += when("at_ms == self.latest_ms", ["self.ties += 1"])
+    comment = "# A stream's latest time and its number of events, now and when the latest wave of parts began."
+    module.add("message", "Clock", [comment, *fields, *method("note(self, at_ms)", note)])
+
+
+def write_actor(
+    module: Module,
+    plan: Plan,
+    checks: Mapping[str, Filter | None],
+    inputs: Mapping[str, Input],
+    max_ahead_ms: int | None,
+) -> str:
+    """`checks` has every stream that is still defined. Returns the name of the class."""
+    text, numbers = plan.to_json(), range(len(plan.streams))
+    pages = [f"    {text[at : at + _PLAN_PAGE_BYTES]!a}," for at in range(0, len(text), _PLAN_PAGE_BYTES)]
+    module.statement("\n".join(["_PLAN = (", *pages, ")"]))
+    _write_clock(module)
+    module.add("message", "Accepted", [])
+    module.add("message", "PlanPage", ["page: int"])
+    module.add("message", "PlanText", [f"text: rf.Bounded[str, {_PLAN_PAGE_BYTES}]", "pages: int", "hash: rf.u64"])
+    module.add("message", "Status", ["stream: int", "asker: rf.ReplyTo = rf.ReplyTo()", "is_relayed: bool = False"])
+    cuts = [f"{it}.cut_ms, {it}.cut_ties = {it}.latest_ms, {it}.ties" for it in (f"self.clock{n}" for n in numbers)]
+    lines = ["tickets: int", "wave: int", *(f"clock{it}: Clock" for it in numbers)]
+    lines += method("begin_wave(self)", when(f"self.wave != {plan.wave}", [f"self.wave = {plan.wave}", *cuts]))
+    for stream, check in checks.items():
+        writer, event = _Stream(module, plan, stream, inputs), message_names(plan)[stream]
+        module.add("message", f"Relayed{writer.number}", ["asker: rf.ReplyTo", "at_ms: int", f"event: {event}"])
+        lines += writer.check(check, max_ahead_ms) + writer.relay()
+    # A status takes the way of the events, so that it follows those before it.
+    status = when("not m.is_relayed", [f"ctx.tell({plan.name!a}, 0, Status(m.stream, ctx.defer_reply(), True))", "return"])
+    status += ["self.begin_wave()"]
+    for it in numbers:
+        fields = ", ".join(f"self.clock{it}.{name}" for name in ("latest_ms", "ties", "cut_ms", "cut_ties"))
+        status += when(f"m.stream == {it}", [f"ctx.reply_to(m.asker, Clock({fields}, self.tickets))"])
+    lines += method("on_status(self, m: Status, ctx: rf.Ctx)", status)
+    page = f"ctx.reply(PlanText(_PLAN[m.page % len(_PLAN)], len(_PLAN), {text_hash(text)}))"
+    lines += method("on_plan_page(self, m: PlanPage, ctx: rf.Ctx)", [page])
+    return module.add(f"actor({plan.name!a}, max_sends={min(2 + 2 * len(plan.parts), SENDS_MAX)})", "Entry", lines)

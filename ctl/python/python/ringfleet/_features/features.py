@@ -1,0 +1,344 @@
+"""The definition as users write it."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, final
+
+from .._errors import InvalidError
+from .._event_time import milliseconds
+from .._history import Time
+from .._layouts import record_type, size
+from .._models import ModelOptions, Unpack
+from .._reading import Data, Input, Unit
+from .._summaries import Duration
+from .._types import Table
+from . import deployment, training
+from .cleaning import OnSkip
+from .columns import Schema, checked_name
+from .definition import Definition
+from .feature import Feature
+from .filling import History
+from .functions import Function, Where
+from .live import LiveFeatures
+from .streams import FeatureStream
+
+if TYPE_CHECKING:
+    from .._blocking import Connection
+
+
+@final
+class Features:
+    """One definition of a model's features, which gives both a training set and a deployment. It needs PyArrow and NumPy.
+
+    `features[name] = ...` adds a feature or replaces it, and `del features[name]` removes it. It takes a
+    [`Feature`][ringfleet.Feature], or a function that derives a number from the event's columns and earlier features.
+    If such a function raises or returns None, its feature is missing.
+
+    Every function takes the row, as in `lambda row: row.cents` or `row["in euros"]`, or the columns that its parameters
+    name. It is compiled as handlers are, with the values that its variables have when it is added. A null is NaN in a
+    float and None otherwise.
+
+    **Order and ties.** Rows take effect in the order of their times. At one time, the rows of other streams and tables
+    come before those of the answered stream, and the rows of one stream keep their order. An event's windows have the
+    event and all before it, as in pandas' `rolling` after a stable sort. A row that is there twice counts twice. Windows
+    end at whole milliseconds, and a time without a zone is UTC.
+
+    Args:
+        name: That of its sets and topics: up to 32 lower-case letters, digits, `-` and `_`.
+        max_ahead: In a cluster, an event is bad if its time is further ahead of the clock. It would empty the windows
+            of its keys. None allows any.
+
+    Raises:
+        InvalidError: The name is not allowed.
+
+    Examples:
+        >>> features = rf.Features("cards")
+        >>> paid = features.stream("paid", time="at_ms", schema={"key": int, "cents": float})
+        >>> features["usual"] = paid.groupby("key").rolling("30d").mean("cents")
+        >>> features["ratio"] = lambda row: row.cents / row.usual
+        >>> features.training_set({paid: payments}).to_pandas().round(2)
+           key  cents  at_ms  usual  ratio
+        0    7    250   1000  250.0   1.00
+        1    8     90   2000   90.0   1.00
+        2    7     50   3000  150.0   0.33
+        >>> features.names, features.reads("ratio")
+        (['usual', 'ratio'], ['cents', 'usual'])
+        >>> features.answered is features.streams["paid"]
+        True
+        >>> features.bytes_per_key()
+        {('key',): 3896}
+        >>> "rf.Rolling" in features.source()
+        True
+    """
+
+    def __init__(self, name: str, *, max_ahead: Duration | None = "1d") -> None:
+        if not isinstance(name, str) or not re.fullmatch(r"[a-z][a-z0-9_-]{0,31}", name):
+            raise InvalidError(f"the name of features is a lower-case letter and up to 31 more, digits, `-` or `_`, not {name!r}")
+        self.name = name
+        self._definition = Definition(name, None if max_ahead is None else milliseconds(max_ahead))
+
+    def __repr__(self) -> str:
+        return f"<ringfleet.Features {self.name!r}: {', '.join(self.names)}>"
+
+    def _declare(self, stream: FeatureStream) -> FeatureStream:
+        if stream.name in self._definition.streams:
+            raise InvalidError(f"there is a stream or table {stream.name!r} already; to change it, make a new `Features`")
+        self._definition.streams[stream.name] = stream
+        return stream
+
+    def stream(self, name: str, *, time: str, schema: object, unit: Unit | None = None, check: Where | None = None, answered: bool = False) -> FeatureStream:
+        """Declares a stream of events.
+
+        Args:
+            name: Any text.
+            time: The column that says when each event became known. It has timestamps, dates, ISO 8601 or numbers.
+            schema: Maps the other columns to `float`, `int`, `bool`, `str`, `datetime` or `date`, or is a table with just
+                those. Each may be null. A `str` has up to 62 bytes, and an `rf.Bounded[str, N]` up to N.
+            unit: That of times which are numbers, unless the column's name ends in one, as `at_ms` does.
+            check: A filter, as in [`FeatureGroup`][ringfleet.FeatureGroup]. An event that fails it is bad.
+            answered: Its events get features, instead of those of the first stream. The others only count.
+
+        Returns:
+            The stream.
+
+        Raises:
+            InvalidError: The name is taken, a type or the unit is wrong, or another stream is `answered`.
+
+        See the example of [`Features`][ringfleet.Features].
+        """
+        if answered and self._definition.answered:
+            raise InvalidError(f"{self._definition.answered!r} is answered already; one `Features` answers one stream")
+        stream = self._declare(FeatureStream(Schema.declared(checked_name("a stream", name), time, schema, unit), check))
+        self._definition.answered = name if answered else self._definition.answered
+        return stream
+
+    def table(self, name: str, *, key: str | Sequence[str], time: str, schema: object, unit: Unit | None = None, deleted: Where | None = None) -> FeatureStream:
+        """Declares a table that changes. Each row replaces that of its key from its time on.
+
+        Args:
+            name: Any text.
+            key: A column, or a list of several.
+            time: The column that says when each row became known.
+            schema: As for `stream`.
+            unit: Likewise.
+            deleted: A filter for the rows that delete their key.
+
+        Returns:
+            The table's changes, whose `latest` gives a column.
+
+        Raises:
+            InvalidError: The name is taken, or a type, the key or the unit is wrong.
+
+        Examples:
+            >>> features = rf.Features("cards")
+            >>> paid = features.stream("paid", time="at_ms", schema={"key": int})
+            >>> schema = {"key": int, "plan": str, "op": str}
+            >>> cards = features.table("cards", key="key", time="at_ms", schema=schema, deleted={"op": "d"})
+            >>> features["plan"] = cards.latest("plan", default="none")
+            >>> changes = pd.DataFrame({"key": 7, "plan": "gold", "op": ["c", "d"], "at_ms": [0, 2500]})
+            >>> features.training_set({paid: payments, cards: changes}).to_pandas()["plan"].tolist()
+            ['gold', 'none', 'none']
+        """
+        return self._declare(FeatureStream(Schema.declared(checked_name("a table", name), time, schema, unit), None, key, deleted))
+
+    def __setitem__(self, name: str, feature: Feature | Callable[..., object]) -> None:
+        if not isinstance(feature, Feature):
+            if not callable(feature):
+                raise InvalidError(f"{name!r} must be a function or a statistic, such as `.rolling('1d').count()`, not {feature!r}")
+            feature = Feature("derived", _function=Function(feature))
+        elif feature.stream is not None:
+            stream = self._definition.streams.get(feature.stream)
+            if stream is None or stream._schema != feature._inputs[0].schema:
+                raise InvalidError(f"{name!r} is of a stream that other `Features` have declared")
+        self._definition.features[checked_name("a feature", name)] = feature
+
+    def __getitem__(self, name: str) -> Feature:
+        return self._definition.features[name]
+
+    def __delitem__(self, name: str) -> None:
+        del self._definition.features[name]
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._definition.features
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.names)
+
+    @property
+    def names(self) -> list[str]:
+        """Those of the features, in their order."""
+        return list(self._definition.features)
+
+    @property
+    def streams(self) -> dict[str, FeatureStream]:
+        """The streams and tables by name."""
+        return dict(self._definition.streams)
+
+    @property
+    def answered(self) -> FeatureStream:
+        """The stream whose events get features."""
+        return self._definition.asking
+
+    def reads(self, name: str) -> list[str]:
+        """Returns the columns and features that a derived feature may read.
+
+        Args:
+            name: The feature's name.
+        """
+        return self._definition.reads(name)
+
+    def set_model(self, model: object, features: Sequence[str] | None = None, *, name: str = "score", **options: Unpack[ModelOptions]) -> None:
+        """Sets the model that scores each answer. `deploy` replaces it together with its list of features.
+
+        Args:
+            model: A tree model of XGBoost, LightGBM, scikit-learn or ONNX, or its file. None removes the model.
+            features: The features and columns of the answered stream that it takes, in its order; by default it has
+                their names. Text is a category, and one that the model has not seen is missing.
+            name: That of the score. Several outputs get `_0`, `_1` and so on behind it.
+            **options: The other [options of a model][ringfleet._models.ModelOptions].
+
+        Raises:
+            InvalidError: The model is not supported, or reads something that there is not.
+
+        Examples:
+            >>> from sklearn.tree import DecisionTreeRegressor
+            >>> features = rf.Features("scored")
+            >>> paid = features.stream("paid", time="at_ms", schema={"key": int, "cents": float})
+            >>> features["count"] = paid.groupby("key").rolling("1h").count()
+            >>> train = features.training_set(payments).to_pandas()
+            >>> features.set_model(DecisionTreeRegressor().fit(train[["count"]], [0.0, 0.0, 1.0]))
+            >>> _ = features.deploy(cluster, payments, shards=2)
+            >>> live = features.connect(cluster)
+            >>> live.ask({"key": 8, "cents": 5, "at_ms": 4000})
+            {'count': 2.0, 'score': 1.0}
+            >>> live.delete()
+        """
+        if model is None:
+            self._definition.model = None
+        else:
+            self._definition.set_model(model, features, name, options)
+
+    def source(self) -> str:
+        """Returns the Python code of the actors that a first `deploy` would make. Your functions are only named in it."""
+        plan = self._definition.plan()
+        return self._definition.module(plan, plan.parts).text()
+
+    def bytes_per_key(self) -> dict[tuple[str, ...], int]:
+        """Returns the bytes of state that each value of a key takes, by the key's columns.
+
+        They are split among actors of up to 4,096 bytes, to each of which a node adds up to 90.
+        """
+        plan = self._definition.plan()
+        classes, found = self._definition.offline(plan), Counter[tuple[str, ...]]()
+        for part in plan.parts:
+            found[tuple(part.by)] += size(record_type(classes[f"Part{part.number}"]))
+        return dict(found)
+
+    def training_set(
+        self,
+        history: Mapping[Any, Data | Input] | Data | Input,
+        labels: Data | Input | None = None,
+        *,
+        time: str | None = None,
+        allow_exact_matches: bool = True,
+        details: bool = False,
+        to: str | os.PathLike[str] | None = None,
+        on_skip: OnSkip = None,
+        memory_mib: float = 32,
+    ) -> Table:
+        """Computes the features of each event or label as they were at its time. No cluster is needed.
+
+        Args:
+            history: Maps each stream and table, or its name, to its rows in any order: a table, paths of Parquet, CSV or
+                JSON Lines files, or an [`Input`][ringfleet.Input] with `time`, `columns` or `units`. With one stream,
+                its rows are enough.
+            labels: Rows with a time, the keys, and the columns that derived features read, named as in the answered
+                stream. They count nowhere. By default the events of that stream get the features that serving gives them.
+            time: The column of the labels' times, if it has another name.
+            allow_exact_matches: Whether a label sees the rows of its own time, as in pandas' `merge_asof`.
+            details: Adds three columns for each feature that is not derived: `NAME.exact`, `NAME.rows`, the rows that its
+                key has had, and `NAME.newest_ms`, the latest time among those.
+            to: A Parquet file to write the result to.
+            on_skip: Instead of a warning, it gets a dict for each bad row: `stream`, `row` from 0, and `cause`.
+            memory_mib: The memory for each step over files. The rest goes to `TMPDIR`, as does a larger result. Only
+                the keys' states must fit in memory.
+
+        Returns:
+            Every event or label in its place, with its columns and index, and then its features. A bad row counts
+                nowhere, and its features are missing. A missing float is NaN.
+
+        Raises:
+            InvalidError: The definition is incomplete, a column is absent or of a wrong type, most rows are bad, or the
+                times seem to be in different units.
+            CompileError: A function is outside the subset of handlers.
+
+        Warns:
+            UserWarning: Rows were bad, a window has overflowed, or only some times have a zone.
+
+        See the example of [`Features`][ringfleet.Features].
+        """
+        options = training.Options(time, allow_exact_matches, details, to, on_skip, memory_mib)
+        return training.training_set(self._definition, history, labels, options)
+
+    def deploy(
+        self,
+        cluster: Connection,
+        history: Mapping[Any, Data | Input] | Data | Input | None = None,
+        *,
+        until: Time | Mapping[Any, Time] | None = None,
+        log: bool | None = None,
+        reset: bool = False,
+        on_skip: OnSkip = None,
+        **settings: Any,
+    ) -> LiveFeatures:
+        """Deploys the features to durable sets, or changes those of this name while they serve.
+
+        Features that have not changed keep their state. New and changed ones are missing until they have a history, from
+        this call or from [`warm`][ringfleet.LiveFeatures.warm], and a model that reads them waits until then. Repeat a
+        call that was cut off.
+
+        Args:
+            cluster: An administrator's connection.
+            history: As for `training_set`. Features that have one already ignore it.
+            until: Where a first history ends, for all streams or by stream. Earlier live events then count nowhere, so
+                that a source may repeat the history. By default all of the history counts, and every live event.
+            log: Whether to keep all that is served for [`log`][ringfleet.LiveFeatures.log]; by default as before, or not.
+            reset: Delete what is deployed first, which allows any change.
+            on_skip: As for `training_set`.
+            **settings: `shards`, by default 16, `workers`, `placement`, `recovery` and `expire_after` among the
+                [sets' settings][ringfleet._deploy.SetSettings].
+
+        Returns:
+            The features in the cluster.
+
+        Raises:
+            InvalidError: As for `training_set`; or an event exceeds a message, or a deployed column has another type.
+            RefusedError: The name is taken, or the model that is serving would lose a feature before the next one can begin.
+
+        Warns:
+            UserWarning: New features still lack their history.
+
+        See the example of [`LiveFeatures`][ringfleet.LiveFeatures].
+        """
+        if history is None and until is not None:
+            raise InvalidError("`until` is the end of a `history`")
+        given = None if history is None else History.of(self._definition, history, until, on_skip)
+        deployment.deploy(cluster, self._definition, given, log, reset, settings)
+        return self.connect(cluster)
+
+    def connect(self, cluster: Connection) -> LiveFeatures:
+        """Returns the features of this name that are deployed. Only `warm` needs their definition.
+
+        Args:
+            cluster: A connection.
+
+        Raises:
+            InvalidError: None are deployed.
+
+        See the example of [`set_model`][ringfleet.Features.set_model].
+        """
+        return LiveFeatures(cluster, self._definition)

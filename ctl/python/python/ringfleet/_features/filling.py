@@ -1,0 +1,135 @@
+"""Gives parts their history: all of it to those of a stream without events, and to later ones what they have missed.
+
+The entry notes each stream's *cut* when a wave of parts begins: its latest time, and how many events had that time. The
+parts count live from there, so the history gives them the rows before that time, and so many of that time.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from .. import _history
+from .._errors import InvalidError, RefusedError
+from .._progress import metered
+from .._reading import Reading
+from .._rows import account
+from .batches import Spool, is_in_memory, reader_of
+from .cleaning import OnSkip, Source
+from .definition import Definition, stream_name
+from .part_code import row_name
+from .plan import Loaded, Part, Plan
+from .prepared import NANOS, Prepared, compare_times, key_form, key_names, keyed_rows
+from .status import clock_of
+from .steps import COUNT, PAST
+
+if TYPE_CHECKING:
+    from .._blocking import Connection
+
+_MEMORY_MIB = 32
+
+
+class GapError(RefusedError):
+    """A history ends before the point from which new parts count."""
+
+
+@dataclass(frozen=True)
+class History:
+    """`until` has the end of some streams' histories, in milliseconds."""
+
+    rows: dict[str, Any]
+    until: dict[str, int]
+    on_skip: OnSkip
+    accept_gap: bool = False
+
+    @staticmethod
+    def of(definition: Definition, history: object, until: object, on_skip: OnSkip, accept_gap: bool = False) -> History:
+        import pyarrow
+
+        ends, rows = {}, definition.by_stream(history)
+        for stream, end in (until if isinstance(until, Mapping) else {} if until is None else dict.fromkeys(rows, until)).items():
+            if (name := stream_name(stream)) not in rows:
+                raise InvalidError(f"`until` names {name!r}, for which the history has no rows")
+            schema = definition.streams[name]._schema
+            read = next(Source(pyarrow.table({schema.time: [_history.time_text(end)]}), schema).read([]))
+            if read.bad:
+                raise InvalidError(f"`until`: {read.bad[0]}")
+            ends[name] = int(read.nanos[0]) // 10**6
+        return History(rows, ends, on_skip, accept_gap)
+
+    def check(self, parts: list[Part]) -> None:
+        for part in parts:
+            if part.stream not in self.rows and not self.accept_gap:
+                raise InvalidError(f"the history has no rows for {part.stream!r}; pass an empty table if there are none")
+
+
+def _times_ms(batch: Any) -> Any:
+    return batch[NANOS].cast("int64").to_numpy() // 10**6
+
+
+def _before(prepared: Prepared, end_ms: int, ties: int) -> Iterator[Any]:
+    """The rows before a time, and the first so many of that time."""
+    import numpy
+
+    for batch in prepared.rows:
+        times = _times_ms(batch)
+        is_kept, tied = times < end_ms, numpy.flatnonzero(times == end_ms)[:ties]
+        is_kept[tied], ties = True, ties - len(tied)
+        yield batch if is_kept.all() else batch.filter(is_kept)
+
+
+def _end(batches: Spool | Iterator[Any]) -> tuple[int, int]:
+    """The latest time, and its number of rows."""
+    latest_ms = ties = 0
+    for times in (_times_ms(it) for it in batches if len(it)):
+        if times.max() > latest_ms:
+            latest_ms, ties = int(times.max()), 0
+        ties += int((times == latest_ms).sum())
+    return latest_ms, ties
+
+
+def _cut(cluster: Connection, plan: Plan, stream: str) -> tuple[int, int]:
+    clock, loaded = clock_of(cluster, plan, stream), plan.loaded.get(stream, Loaded())
+    ends = [(clock["cut_ms"], clock["cut_ties"]), (loaded.latest_ms, loaded.ties)]
+    return max(ends)[0], sum(ties for end_ms, ties in ends if end_ms == max(ends)[0])
+
+
+def _warm(cluster: Connection, plan: Plan, part: Part, prepared: Prepared, end: tuple[int, int]) -> None:
+    rows = keyed_rows(_before(prepared, *end), part, part.by, COUNT | PAST)
+    reading = Reading(row_name(part), reader_of(rows), key_names(part), {})
+    # The guards of `warm` are for a source that follows the history in the same set. Here the entry has them.
+    settings = _history.settings(key_form(prepared, part.by), "at_ms", None, _MEMORY_MIB)
+    with metered(None) as meter:
+        ended = cluster._native.warm(plan.set_of(part), [(reading, reading.source(None))], settings, meter).wait()
+    account((*ended[:5], []))
+
+
+def fill(cluster: Connection, definition: Definition, plan: Plan, parts: list[Part], history: History) -> None:
+    """Notes in the plan that the parts are filled. Nothing is sent unless the history reaches every cut."""
+    history.check(parts)
+    ahead_ms, prepared, ends = definition.max_ahead_ms, {}, {}
+    for name in dict.fromkeys(it.stream for it in parts if it.stream in history.rows):
+        stream, own = definition.streams[name], [it for it in parts if it.stream == name]
+        source = Source(history.rows[name], stream._schema)
+        room = float("inf") if is_in_memory(source.data) else _MEMORY_MIB << 20
+        prepared[name] = rows = Prepared(source, definition.inputs(name).values(), stream._check, [column for it in own for column in it.by], room)
+        for _ in rows.read(history.on_skip, before_nanos=None if ahead_ms is None else time.time_ns() + ahead_ms * 10**6):
+            pass
+        cut = _cut(cluster, plan, name) if own[0].is_pending else (0, 0)
+        if cut[1] and _end(rows.rows) < cut and not history.accept_gap:
+            import numpy
+
+            raise GapError(
+                f"the new features count the events of {name!r} from {numpy.datetime64(cut[0], 'ms')} on, and its history "
+                "lacks some before that; call `warm` when it has them all, or with accept_gap=True"
+            )
+        ends[name] = cut if cut[1] else _end(_before(rows, history.until.get(name, 2**62), 0))
+        if not cut[1]:
+            plan.loaded[name] = Loaded(*ends[name], history.until.get(name, 0))
+    compare_times({repr(name): it for name, it in prepared.items()})
+    for part in parts:
+        if part.stream in prepared:
+            _warm(cluster, plan, part, prepared[part.stream], ends[part.stream])
+        part.is_pending = part.is_empty = False

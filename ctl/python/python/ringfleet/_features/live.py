@@ -1,0 +1,439 @@
+"""The calls on deployed features."""
+
+from __future__ import annotations
+
+import json
+import re
+import time as clock
+import warnings
+from collections.abc import Iterator, Mapping
+from datetime import datetime, timezone
+from typing import TYPE_CHECKING, Any, final
+
+from .. import _errors
+from .._convert import field
+from .._errors import ActorError, InvalidError, RefusedError
+from .._history import Time, time_text
+from .._reading import Data, Input, Reading
+from .._row_counts import RowCounts
+from .._types import Table
+from . import answers, deployment
+from .batches import as_table, batch_of, columns_of, reader_of, spread
+from .cleaning import OnSkip, Rows, Skips, Source
+from .columns import NANOS, Schema
+from .definition import Definition, stream_name
+from .entry_code import MODE, message_names
+from .filling import GapError, History
+from .plan import Plan
+from .status import deployed_plan
+from .steps import ASK, CAUSES, GET, TELL
+from .streams import FeatureStream
+
+if TYPE_CHECKING:
+    from .._blocking import Connection
+
+_KEY, _POSITION = "_ringfleet_key", "_ringfleet_position"
+# Each row of a wide answer keeps an actor until its last page is fetched.
+_WIDE_ROWS = 4096
+
+
+def _value(value: Any, kind: str, unit: str | None) -> object:
+    """One value as its field takes it."""
+    if isinstance(value, float) and value != value:  # noqa: PLR0124
+        return None
+    if kind.startswith("text") and hasattr(value, "__index__") and not isinstance(value, bool):
+        return str(int(value))
+    if kind in ("seconds", "ticks") and not isinstance(value, int | float | None):
+        import pyarrow
+
+        rows = next(Source(pyarrow.table({"t": [time_text(value)]}), Schema("", "t", unit, {"t": kind})).read(["t"]))
+        if rows.bad:
+            raise InvalidError(f"the event's time is no time from 1970 on: {value!r}")
+        return rows.columns["t"][0].as_py()
+    return value
+
+
+def _cell(value: Any) -> object:
+    """One value as a table takes it. A time becomes ISO 8601, which keeps its offset."""
+    if isinstance(value, float) and value != value:  # noqa: PLR0124
+        return None
+    return value if isinstance(value, int | float | str | None) else field(value)
+
+
+def _messages(rows: Rows, schema: Schema, mode: int) -> dict[str, Any]:
+    import numpy
+    import pyarrow
+
+    own = {_KEY: numpy.zeros(len(rows.nanos), "uint64"), MODE: numpy.full(len(rows.nanos), mode, "uint8")}
+    return {name: pyarrow.array(it) for name, it in own.items()} | {schema.fields[name]: it for name, it in rows.columns.items()}
+
+
+@final
+class LiveFeatures:
+    """Features in a cluster, from [`Features.deploy`][ringfleet.Features.deploy] or `Features.connect`.
+
+    All events take effect in one order, that of their arrival, under every key. So those that one caller sends in the
+    order of their times get exactly the features of a training set. Threads may share this object.
+
+    An event is bad if a value does not fit its column, if its time is before 1970 or beyond `max_ahead`, if it fails
+    the stream's `check`, or if a filter or a function of the row raises. It then counts under no key.
+
+    Attributes:
+        name: That of the features.
+
+    Examples:
+        >>> features = rf.Features("served")
+        >>> paid = features.stream("paid", time="at_ms", schema={"key": int, "cents": float}, check=lambda cents: cents > 0)
+        >>> features["spent"] = paid.groupby("key").rolling("1h").sum("cents")
+        >>> live = features.deploy(cluster, {paid: payments}, log=True, shards=2)
+        >>> live.ask({"key": 7, "cents": 5, "at_ms": 4000})
+        {'spent': 305.0}
+        >>> live.ask_table(payments.assign(at_ms=5000)).to_pandas()["spent"].tolist()
+        [555.0, 180.0, 605.0]
+        >>> live.send(paid, {"key": 8, "cents": 10, "at_ms": 6000})
+        1
+        >>> live.get({"key": 8}, time=7000), live.answers().to_pandas()["spent"].tolist()
+        ({'spent': 190.0}, [190.0])
+        >>> len(live.log()), len(live.skipped()), len(live.unanswered())
+        (5, 0, 0)
+        >>> live.route()
+        '/v1/sets/served/actors/0/ask/paid'
+        >>> manifests = live.connectors({"brokers": ["kafka:9093"]}, sources={paid: "payments"}, answers="scores")
+        >>> live.delete()
+    """
+
+    def __init__(self, cluster: Connection, definition: Definition) -> None:
+        self.name, self._cluster, self._definition = definition.name, cluster, definition
+        self._reload()
+
+    def __repr__(self) -> str:
+        return f"<ringfleet.LiveFeatures {self.name!r}>"
+
+    def _reload(self) -> Plan:
+        plan = deployed_plan(self._cluster, self.name)
+        self._plan, self._messages, self._names = plan, message_names(plan), {it: name for name, it in plan.outputs().items()}
+        return plan
+
+    def _schema(self, stream: FeatureStream | str | None) -> Schema:
+        name = self._plan.answered if stream is None else stream_name(stream)
+        if name not in self._plan.streams and name not in self._reload().streams:
+            raise InvalidError(f"no stream {name!r} is deployed; there are {list(self._plan.streams)}")
+        return self._plan.streams[name]
+
+    def _ask(self, schema: Schema, event: Mapping[str, Any], required: list[str], mode: int) -> dict[str, Any]:
+        if not hasattr(event, "keys"):
+            raise InvalidError(f"an event is a dict of its columns, not {type(event).__name__}")
+        for name in (it for it in required if it not in event):
+            raise InvalidError(f"the event has no {name!r}; pass None for a null")
+        fields = {schema.fields[it]: _value(event[it], schema.columns[it], schema.unit) for it in schema.used if it in event}
+        try:
+            reply = self._cluster.ask(self.name, 0, self._messages[schema.name], fields | {MODE: mode})
+        except ActorError as error:
+            code = re.search(r"\buser:(\d+)", str(error))
+            raise InvalidError(f"the event is skipped: {CAUSES.get(int(code[1]), error) if code else error}") from None
+        found = dict(reply.fields)
+        for page in range(1, found.pop("_pages", 0)):
+            more = self._cluster.ask(self._plan.answer_set, found["_ticket"], "Page", {"page": page})
+            if more.message != f"{reply.message.removesuffix('_0')}_{page}":
+                raise RefusedError("the event is counted, but the features were replaced while its answer was read")
+            found |= more.fields
+        found.pop("_ticket", None)
+        names = self._names
+        if not found.keys() <= names.keys():
+            self._reload()
+            names = self._names
+        return {names.get(name, name): it for name, it in found.items()}
+
+    def ask(self, event: Mapping[str, Any]) -> dict[str, Any]:
+        """Counts an event of the answered stream, and returns its features and score.
+
+        Args:
+            event: A value or None for each column. Other entries are ignored.
+
+        Raises:
+            InvalidError: The event is bad.
+            UnknownOutcomeError: No answer came in time. The event counts under all its keys or under none.
+        """
+        schema = self._schema(None)
+        return self._ask(schema, event, schema.used, ASK)
+
+    def get(self, keys: Mapping[str, Any], *, time: Time | None = None) -> dict[str, Any]:
+        """Returns the features and score of a label, which counts nowhere and is not logged.
+
+        Args:
+            keys: The answered stream's columns that are keys, and any others. Those that are left out are null.
+            time: Its time, unless `keys` has one; by default now. The past is known only as far as the windows reach.
+
+        Raises:
+            InvalidError: A key is left out, or a value does not fit.
+        """
+        schema = self._schema(None)
+        now = datetime.now(timezone.utc) if schema.unit is None else clock.time_ns() // NANOS[schema.unit]
+        event = {schema.time: now, **keys} | ({} if time is None else {schema.time: time})
+        return self._ask(schema, event, [it for part in self._plan.parts for it in part.on], GET)
+
+    def _ask_batch(self, batch: Any, schema: Schema) -> tuple[Any, dict[int, Any]]:
+        import numpy
+        import pyarrow
+
+        def ask(set: str, message: str, rows: Any) -> Any:
+            # Without its wrapper, which would warn of the rows that have failed.
+            reading = Reading(message, rows, _KEY, {})
+            return self._cluster._native.ask_table(set, (reading, reading.source(None)), "auto", [], None).wait()
+
+        def read(asked: Any) -> tuple[dict[str, Any], dict[int, Any]]:
+            batches, (causes, failed), _ = asked
+            return answers.merged(Table(batches).to_arrow()), {row: causes[at] for row, at in failed}
+
+        columns, failures = read(ask(self.name, self._messages[schema.name], batch))
+        if "_pages" in columns:
+            tickets, is_answered = columns["_ticket"].drop_null(), columns["_ticket"].is_valid().to_numpy(zero_copy_only=False)
+            for page in range(1, max(columns["_pages"].drop_null().to_pylist())):
+                more, lost = read(ask(self._plan.answer_set, "Page", pyarrow.table({_KEY: tickets, "page": numpy.full(len(tickets), page)})))
+                columns |= spread(more, is_answered)
+                failures |= {int(numpy.flatnonzero(is_answered)[at]): cause for at, cause in lost.items()}
+        return columns, failures
+
+    def ask_table(self, rows: Data | Input, *, on_skip: OnSkip = None) -> Table:
+        """Counts events of the answered stream in the order of their rows, and answers each.
+
+        Args:
+            rows: A table, paths of files, or an [`Input`][ringfleet.Input].
+            on_skip: As for [`training_set`][ringfleet.Features.training_set].
+
+        Returns:
+            The features and the score of each row, with the index of a DataFrame. Those of a bad row are missing.
+
+        Raises:
+            InvalidError: A column is absent or of a wrong type, or most rows are bad.
+            UnknownOutcomeError: Rows got no answer. The text names the first, and later ones may have counted.
+        """
+        import numpy
+        import pyarrow
+
+        schema, count, tables = self._schema(None), 0, []
+        source, skips = Source(rows, schema), Skips(schema.name, on_skip)
+        for read in source.read(schema.used):
+            batch, places = batch_of(_messages(read, schema, ASK)), numpy.flatnonzero(read.is_good)
+            step, parts = max(1, len(batch)) if self._plan.replies_whole else _WIDE_ROWS, []
+            for start in range(0, len(batch), step):
+                columns, failures = self._ask_batch(batch.slice(start, step), schema)
+                for at, (error, cause) in sorted(failures.items()):
+                    if error != "ActorError":
+                        raise getattr(_errors, error)(f"row {read.first_row + places[start + at]} got no answer: {cause}")
+                    code = re.search(r"\buser:(\d+)", cause)
+                    read.bad[int(places[start + at])] = CAUSES.get(int(code[1]), cause) if code else cause
+                # A table without columns would have no rows.
+                parts.append(pyarrow.table(columns | {_KEY: batch[_KEY].slice(start, step)}))
+            is_sent = numpy.zeros(len(read.whole), bool)
+            is_sent[places] = True
+            columns = spread(columns_of(answers.stacked(parts)), is_sent)
+            tables.append(pyarrow.table(columns | {_KEY: numpy.zeros(len(is_sent), "uint64")}))
+            skips.add(read.first_row, read.bad)
+            count += len(read.whole)
+        skips.end(count)
+        fields, columns = self._reload().outputs(), columns_of(answers.stacked(tables))
+        if len(columns) == 1:
+            columns = {it: pyarrow.nulls(count, pyarrow.float64()) for it in fields.values()}
+        return as_table(pyarrow.table(answers.named(columns, fields)), source.index)
+
+    def send(
+        self,
+        stream: FeatureStream | str,
+        rows: Mapping[str, Any] | Data | Input,
+        *,
+        producer: str | None = None,
+        first_position: int = 0,
+        partition: int = 0,
+        on_skip: OnSkip = None,
+    ) -> RowCounts:
+        """Counts events, or changes a table, and waits until that is durable. Answers go to `answers`.
+
+        Args:
+            stream: A stream or table, or its name.
+            rows: One event as a dict, or a table, paths of files, or an [`Input`][ringfleet.Input].
+            producer: The name of a [`Producer`][ringfleet.Producer]. With it, a repeat of the call after any failure
+                sends only the rest, so that each row counts once.
+            first_position: The producer's position of the first row, which the others follow.
+            partition: The producer's partition.
+            on_skip: As for [`training_set`][ringfleet.Features.training_set], for the rows whose values do not fit.
+                Other bad events cause a warning, and are in `skipped`.
+
+        Returns:
+            The number of events that were sent, with what has become of them.
+
+        Raises:
+            InvalidError: A column is absent or of a wrong type, or most rows do not fit.
+            DroppedError: Most events were bad.
+        """
+        import numpy
+        import pyarrow
+
+        schema, count = self._schema(stream), 0
+        if isinstance(rows, Mapping):
+            rows = pyarrow.table({it: [_cell(rows[it])] for it in schema.used if it in rows})
+        source, skips, message = Source(rows, schema), Skips(schema.name, on_skip), self._messages[schema.name]
+
+        def batches() -> Iterator[Any]:
+            nonlocal count
+            for read in source.read(schema.used):
+                skips.add(read.first_row, read.bad)
+                count += len(read.whole)
+                positions = first_position + read.first_row + numpy.flatnonzero(read.is_good)
+                yield batch_of(_messages(read, schema, TELL) | ({_POSITION: pyarrow.array(positions)} if producer else {}))
+
+        if producer is None:
+            sent = self._cluster.tell_table(self.name, message, reader_of(batches()), key=_KEY)
+        else:
+            with self._cluster.producer(self.name, producer) as opened:
+                for batch in batches():
+                    opened.send_table(message, batch, positions=_POSITION, partition=partition, key=_KEY)
+                sent = opened.flush()
+            if bad := sent.dropped.get("handler_failed"):
+                warnings.warn(f"{bad:,} of the events are bad and were skipped; see `skipped`", stacklevel=2)
+        skips.end(count)
+        return sent
+
+    @property
+    def pending(self) -> list[str]:
+        """The features that are missing until `warm` has given them their history."""
+        return self._reload().waiting
+
+    def warm(self, history: object, *, until: Time | Mapping[Any, Time] | None = None, accept_gap: bool = False, on_skip: OnSkip = None) -> None:
+        """Gives new features their history, while all others serve. Each event counts once, also after a repeat.
+
+        New features count live from the latest time that their stream had reached at `deploy`, and the history gives
+        them the events before that. It may reach further. Then they appear in the answers, with a model that has waited
+        for them. A stream that has had no events takes its whole history.
+
+        Args:
+            history: As for [`training_set`][ringfleet.Features.training_set]. It must also have the events of earlier
+                times that have arrived since `deploy`.
+            until: As for [`deploy`][ringfleet.Features.deploy].
+            accept_gap: Go on although a history ends too early or is left out.
+            on_skip: As for `training_set`.
+
+        Raises:
+            RefusedError: A history ends before the new features' live events begin, or events were sent before a first
+                history, or another definition is deployed.
+
+        Examples:
+            >>> features = rf.Features("growing")
+            >>> paid = features.stream("paid", time="at_ms", schema={"key": int, "cents": float})
+            >>> features["spent"] = paid.groupby("key").rolling("1h").sum("cents")
+            >>> live = features.deploy(cluster, shards=2)
+            >>> live.warm({paid: payments})
+            >>> features["most"] = paid.groupby("key").rolling("1d").max("cents")
+            >>> live = features.deploy(cluster, {paid: payments})
+            >>> live.pending, live.get({"key": 7}, time=4000)
+            ([], {'spent': 300.0, 'most': 250.0})
+            >>> live.delete()
+        """
+        try:
+            deployment.warm(self._cluster, self._definition, History.of(self._definition, history, until, on_skip, accept_gap))
+        except GapError as error:
+            raise RefusedError(str(error)) from None
+        self._reload()
+
+    def _stored(self) -> Plan:
+        """Waits until the topics have what the events so far have caused."""
+        deployment.unfinished(self._cluster, self._reload())
+        self._cluster._native.checkpoint(self.name).wait()
+        return self._plan
+
+    def answers(self) -> Table:
+        """Returns the answers to the events from `send` and from Kafka so far, which the durable topic `NAME.answers` keeps.
+
+        They are in the order of arrival, `_sequence`, and have the event's columns. It needs the operator role.
+
+        Raises:
+            RefusedError: An answer exceeds one message. The `log` has it.
+        """
+        return as_table(answers.served(self._cluster, self._publishing(self._stored()), f"{self.name}.answers"))
+
+    def _publishing(self, plan: Plan) -> Plan:
+        if not plan.publishes:
+            raise RefusedError("an event with its features exceeds one message of 512 bytes; use `ask_table`, or the `log`")
+        return plan
+
+    def log(self) -> Table:
+        """Returns all that was served so far with `log=True`, from the durable topic `NAME.log`.
+
+        It has the columns of `answers`, `_arrived_ms`, and the `details` of a training set. It needs the operator role.
+
+        Raises:
+            InvalidError: The features were never deployed with `log=True`.
+        """
+        return as_table(answers.served(self._cluster, self._stored(), f"{self.name}.log"))
+
+    def skipped(self) -> Table:
+        """Returns the bad events that have reached the cluster, with their `_stream` and `_cause`.
+
+        They are from the durable topic `NAME.skipped`. It needs the operator role.
+        """
+        return as_table(answers.skipped(self._cluster, self._stored()))
+
+    def unanswered(self) -> Table:
+        """Returns the events of the last 7 days that were counted, but got no answer.
+
+        `_missing` lists the sets that had no room for an event's key, so that it does not count there. If there are
+        none, a derived function has exceeded a limit of handlers, and the topic `NAME.answer.skipped` says which.
+        """
+        return as_table(answers.unanswered(deployment.unfinished(self._cluster, self._reload()), self._plan))
+
+    def route(self, stream: FeatureStream | str | None = None) -> str:
+        """Returns the path of the gateway to which an event is posted as JSON.
+
+        The `fields` of the response are its features and score. In both, a name that is no Python identifier has `_`
+        for its other characters. An absent column is null.
+
+        Args:
+            stream: By default the answered one.
+
+        Raises:
+            RefusedError: The answer exceeds one message.
+        """
+        schema = self._schema(stream)
+        if schema.name == self._plan.answered and not self._reload().replies_whole:
+            raise RefusedError("the features exceed one message of 512 bytes; use `ask` in Python")
+        return f"/v1/sets/{self.name}/actors/0/ask/{self._messages[schema.name]}"
+
+    def connectors(self, kafka: Mapping[str, object], *, sources: Mapping[Any, str | Mapping[str, object]], answers: str | Mapping[str, object] | None = None) -> str:
+        """Returns the manifests for `ringfleet connector run`, with which each record counts and is answered once.
+
+        Args:
+            kafka: A connector's `kafka`, without the topic.
+            sources: The Kafka topic of each stream or table. A record that does not parse goes to that name with
+                `.dead`. Instead of a topic, a dict has `topic` and more fields of the source, such as `format`.
+            answers: The Kafka topic for the answers, or likewise a dict with fields of the sink.
+
+        Raises:
+            RefusedError: An answer exceeds one message.
+        """
+
+        def split(given: str | Mapping[str, object]) -> tuple[dict[str, object], dict[str, Any]]:
+            more: dict[str, Any] = {"topic": given} if isinstance(given, str) else dict(given)
+            if "topic" not in more:
+                raise InvalidError(f"{given} has no `topic`")
+            return {**kafka, "topic": more.pop("topic")}, more
+
+        specs, stem = {}, self.name.replace("_", "-")
+        for stream, given in sources.items():
+            schema, (end, more) = self._schema(stream), split(given)
+            theirs = {it: more.get("columns", {}).get(it, it) for it in schema.used}
+            source = {"kafka": end, "set": self.name, "message": self._messages[schema.name], "dead_letter_topic": f"{end['topic']}.dead"}
+            # Any key leads to the actor that orders the events, and only the time is never null.
+            source |= {"key": {"field": theirs[schema.time]}, "key_form": "text", **more}
+            source["columns"] = {schema.fields[it]: name for it, name in theirs.items() if schema.fields[it] != name} | {MODE: ""}
+            source["defaults"] = {**more.get("defaults", {}), MODE: TELL}
+            specs[f"{stem}-{self._plan.number_of(schema.name)}"] = {"source": source}
+        if answers is not None:
+            self._publishing(self._reload())
+            end, more = split(answers)
+            specs[f"{stem}-answers"] = {"sink": {"topic": f"{self.name}.answers", "to": {"kafka": end}, **more}}
+        head = {"apiVersion": "ringfleet.io/v1alpha1", "kind": "Connector"}
+        return "\n---\n".join(json.dumps({**head, "metadata": {"name": name}, "spec": it}, indent=2) for name, it in specs.items())
+
+    def delete(self) -> None:
+        """Deletes the sets, types, topics and models of the features, with all their state."""
+        deployment.delete(self._cluster, self.name)

@@ -1,0 +1,147 @@
+"""A stream's rows as its parts take them: checked, and with the inputs of their features. It is the entry's work, offline."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from .._errors import InvalidError
+from .batches import Spool, batch_of, columns_of, picked
+from .cleaning import OnSkip, Rows, Skips, Source
+from .code import Module, when
+from .computing import Step, Steps
+from .feature import Input
+from .functions import Filter
+from .plan import Part
+from .steps import CAUSES, FAILS_CHECK, TOO_FAR_AHEAD
+
+# The names of the library's own columns begin with this.
+OWN = "_ringfleet_"
+NANOS = f"{OWN}nanos"
+_PASSES = f"{OWN}passes"
+# 1990. The units of times differ by a factor of 1,000.
+_PRESENT_NANOS, _SCALE_FACTOR_MIN = 631_152_000 * 10**9, 100
+
+
+def _plain(given: Input, rows: Rows) -> Any:
+    import numpy
+    import pyarrow
+    from pyarrow import compute
+
+    if given.column is None:
+        return pyarrow.array(numpy.ones(len(rows.nanos)))
+    array, kind = rows.columns[str(given.column)], given.schema.columns[str(given.column)]
+    if given.type != "float":
+        return array
+    is_number = kind in ("float", "int", "bool", "seconds", "ticks")
+    return array.cast(pyarrow.float64(), safe=False) if is_number else compute.if_else(array.is_valid(), 1.0, None)
+
+
+class Prepared:
+    """The good rows of a source, with its `columns`, its times, and each input under its signature."""
+
+    def __init__(self, source: Source, inputs: Iterable[Input], check: Filter | None, columns: Sequence[str], memory_bytes: float, name: str | None = None) -> None:
+        self.source, self.rows, self.name = source, Spool(memory_bytes), name or source.schema.name
+        self.first_nanos, self.last_nanos, self.zones = 2**63, -1, set[bool]()
+        self._inputs, self._columns = list(inputs), list(dict.fromkeys(columns))
+        kinds = source.schema.columns
+
+        def assign(given: Input, module: Module, target: str, values: Mapping[str, str]) -> list[str]:
+            return module.assign(target, given, values)
+
+        def passes(where: Filter, module: Module, target: str, values: Mapping[str, str]) -> list[str]:
+            return when(module.holds(where, values, kinds), [f"{target} = True"])
+
+        steps = [Step(OWN + it.signature, it.type, it.reads(), partial(assign, it)) for it in self._inputs if not it.is_plain]
+        steps += [Step(_PASSES, "flag", check.reads(kinds), partial(passes, check))] if check else []
+        self._steps = Steps(steps, kinds)
+        self._reads = [*self._columns, *(name for it in steps for name in it.reads)]
+        self._reads += [name for it in self._inputs for name in it.reads()]
+
+    def read(self, on_skip: OnSkip, *, is_whole: bool = False, before_nanos: int | None = None) -> Iterator[Rows]:
+        """Adds each batch to `rows`. Those from `before_nanos` on are bad."""
+        import numpy
+        import pyarrow
+
+        skips, count = Skips(self.name, on_skip), 0
+        for rows in self.source.read(list(dict.fromkeys(self._reads)), is_whole=is_whole):
+            rows.columns, causes = self._steps.run(rows.columns, len(rows.nanos))
+            if _PASSES in rows.columns:
+                fails = numpy.flatnonzero(~rows.columns[_PASSES].fill_null(True).to_numpy(zero_copy_only=False))
+                causes |= dict.fromkeys(fails.tolist(), CAUSES[FAILS_CHECK])
+            if before_nanos is not None:
+                causes |= dict.fromkeys(numpy.flatnonzero(rows.nanos >= before_nanos).tolist(), CAUSES[TOO_FAR_AHEAD])
+            rows.drop(causes)
+            kept = {NANOS: pyarrow.array(rows.nanos, pyarrow.timestamp("ns"))} | {it: rows.columns[it] for it in self._columns}
+            for it in self._inputs:
+                name = OWN + it.signature
+                kept |= {name: _plain(it, rows)} if it.is_plain else picked(rows.columns, name, name)
+            self.rows.add(batch_of(kept))
+            if len(rows.nanos):
+                self.first_nanos = min(self.first_nanos, int(rows.nanos.min()))
+                self.last_nanos = max(self.last_nanos, int(rows.nanos.max()))
+                self.zones |= {rows.has_zone} - {None}  # type: ignore[arg-type]
+            skips.add(rows.first_row, rows.bad)
+            count += len(rows.whole)
+            yield rows
+        skips.end(count)
+
+
+def compare_times(inputs: Mapping[str, Prepared]) -> None:
+    """Refuses times on different scales, which would put all rows of one input before the others'."""
+    import numpy
+
+    filled = {name: it for name, it in inputs.items() if len(it.rows)}
+    for early, late in ((early, late) for early in filled for late in filled):
+        last, first = filled[early].last_nanos, filled[late].first_nanos
+        if last * _SCALE_FACTOR_MIN <= first >= _PRESENT_NANOS:
+            end, start = (numpy.datetime64(it // 10**9, "s") for it in (last, first))
+            raise InvalidError(f"the times are on different scales: those of {early} end at {end}, and those of {late} begin at {start}; check the `unit`")
+    zoned, naive = (next((name for name, it in filled.items() if has in it.zones), None) for has in (True, False))
+    if zoned and naive:
+        warnings.warn(f"the times of {zoned} have a time zone, and those of {naive} have none, so they count as UTC", stacklevel=4)
+
+
+def has_key(columns: Mapping[str, Any], names: Sequence[str]) -> Any:
+    """A NumPy mask of the rows in which none of these columns is null or empty."""
+    import numpy
+    from pyarrow import compute, types
+
+    mask = numpy.ones(len(columns[NANOS]), bool)
+    for array in (columns[it] for it in names):
+        if types.is_string(array.type):
+            mask &= compute.binary_length(array).fill_null(0).to_numpy() > 0
+        elif array.null_count:
+            mask &= array.is_valid().to_numpy(zero_copy_only=False)
+    return mask
+
+
+def key_names(part: Part) -> list[str]:
+    return [f"k{at}" for at in range(len(part.by))]
+
+
+def part_rows(batch: Any, part: Part, key: Sequence[str], mode: int, *, has_inputs: bool = True) -> Any:
+    """A prepared batch as messages for a part, with the rows that lack the key."""
+    import numpy
+    import pyarrow
+
+    columns = columns_of(batch)
+    rows = {name: columns[it] for name, it in zip(key_names(part), key, strict=True)}
+    rows |= {"at_ms": columns[NANOS], "mode": pyarrow.array(numpy.full(len(batch), mode, "uint8"))}
+    for at, (signature, _) in enumerate(part.inputs):
+        rows |= picked(columns, OWN + signature, f"x{at}") if has_inputs and OWN + signature in columns else {}
+    return batch_of(rows)
+
+
+def keyed_rows(batches: Iterable[Any], part: Part, key: Sequence[str], mode: int, *, has_inputs: bool = True) -> Iterator[Any]:
+    """The same without those rows."""
+    for batch in batches:
+        rows, mask = part_rows(batch, part, key, mode, has_inputs=has_inputs), has_key(columns_of(batch), key)
+        yield rows if mask.all() else rows.filter(mask)
+
+
+def key_form(prepared: Prepared, key: Sequence[str]) -> Any:
+    """With "text", a key such as "007" is not the number 7."""
+    return "auto" if len(key) == 1 and prepared.source.schema.columns[key[0]] == "int" else "text"
