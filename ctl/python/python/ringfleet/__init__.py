@@ -56,6 +56,10 @@ from ._errors import (
     UnknownOutcomeError,
 )
 from ._event_time import EventTime
+from ._features.feature import Feature
+from ._features.features import Features
+from ._features.live import LiveFeatures
+from ._features.streams import FeatureGroup, FeatureStream, FeatureWindow
 from ._fields import Bounded, Fixed, Max, Min, Sum, f32, f64, i8, i16, i32, i64, u8, u16, u32, u64
 from ._history import backfill
 from ._local import LocalCluster
@@ -87,12 +91,18 @@ __all__ = [
     "Error",
     "EventTime",
     "ExpiredError",
+    "Feature",
+    "FeatureGroup",
+    "FeatureStream",
+    "FeatureWindow",
+    "Features",
     "FencedError",
     "Fixed",
     "Gap",
     "Input",
     "InvalidError",
     "Last",
+    "LiveFeatures",
     "LocalCluster",
     "Map",
     "Max",

@@ -41,7 +41,7 @@ class EventTime:
     on_late: Callable[[Table], object] | None = None
 
 
-def _ms(duration: Duration) -> int:
+def milliseconds(duration: Duration) -> int:
     try:
         return _native.duration_ms(duration_text(duration))
     except ValueError as error:
@@ -55,5 +55,5 @@ class Timing:
         time = EventTime(time) if isinstance(time, str) else time
         self.field, self.keep_open, self.on_late = time.field, time.keep_open, time.on_late
         self.keeps_late_rows = time.on_late is not None
-        self.lateness_ms, self.idle_after_ms = _ms(time.lateness), _ms(time.idle_after)
-        self.every_ms = None if time.every is None else _ms(time.every)
+        self.lateness_ms, self.idle_after_ms = milliseconds(time.lateness), milliseconds(time.idle_after)
+        self.every_ms = None if time.every is None else milliseconds(time.every)

@@ -46,7 +46,7 @@ class Settings:
     memory_bytes: int
 
 
-def _time_text(time: Any) -> str:
+def time_text(time: Any) -> str:
     """As a CSV file would hold it: ISO 8601, or a number."""
     time = time.as_py() if is_a(time, "pyarrow", "Scalar") else time
     time = time.start_time if is_a(time, "pandas", "Period") else time
@@ -64,7 +64,7 @@ def _time_text(time: Any) -> str:
 def settings(form: KeyForm, time: str | EventTime, until: Time | None, memory_mib: float) -> Settings:
     if not memory_mib >= 0.1:
         raise InvalidError("`memory_mib` is at least 0.1")
-    timing, end = Timing(time), None if until is None else _time_text(until)
+    timing, end = Timing(time), None if until is None else time_text(until)
     return Settings(form, timing.field, timing.lateness_ms, timing.every_ms, end, int(memory_mib * 2**20))
 
 

@@ -51,7 +51,7 @@ def _is_matrix(table: object) -> bool:
     return is_sparse(table) or is_a(table, "numpy", "ndarray") or isinstance(table, list)
 
 
-def _find(names: Sequence[str], name: str) -> list[int]:
+def positions_of(names: Sequence[str], name: str) -> list[int]:
     """The positions of a name, or else of those that LightGBM or ONNX would turn into it."""
     exact = [at for at, it in enumerate(names) if it == name]
     return exact or [at for at, it in enumerate(names) if re.sub(r"\W", "_", it) == re.sub(r"\W", "_", name)]
@@ -115,7 +115,7 @@ class Inputs:
         self.columns = names if columns is None else [str(name) for name in columns]
         if columns is not None and len(self.columns) != len(self.features):
             raise InvalidError(f"the model has {len(self.features)} features; name as many columns in `features`")
-        if any(_find(names, name) and at not in _find(names, name) for at, name in enumerate(self.columns)):
+        if any(positions_of(names, name) and at not in positions_of(names, name) for at, name in enumerate(self.columns)):
             raise InvalidError(f"`features` must be in the model's order: {', '.join(names)}")
         self._category_values = category_values
         # What the last batch that told has said, by feature.
@@ -123,7 +123,7 @@ class Inputs:
         # The categories that the file lacks, by feature.
         self.added: dict[int, list[str]] = {}
         for name, given in (categories or {}).items():
-            found = _find([self.label(at) for at in range(len(self.features))], str(name))
+            found = positions_of([self.label(at) for at in range(len(self.features))], str(name))
             if len(found) != 1:
                 raise InvalidError(f"categories are given for `{name}`, which is no feature of the model")
             self._add(found[0], given)
@@ -154,7 +154,7 @@ class Inputs:
             raise InvalidError(f"expected a DataFrame, a PyArrow table or an array, not {type(table).__name__}")
         if not self.columns and len(names) != count:
             raise InvalidError(f"the model has {count} features without names; name as many columns in `features`")
-        found = [_find(names, name) for name in self.columns]
+        found = [positions_of(names, name) for name in self.columns]
         for name, positions in zip(self.columns, found, strict=True):
             if len(positions) != 1:
                 raise InvalidError(f"the table has {len(positions) or 'no'} columns named `{name}`")

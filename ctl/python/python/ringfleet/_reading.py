@@ -86,7 +86,7 @@ class Input:
         self.data, self.key, self.time, self.options = data, key, time, _checked(options)
 
 
-def _paths(data: Any) -> list[str] | None:
+def paths_of(data: Any) -> list[str] | None:
     several = data if isinstance(data, list | tuple) and data else [data]
     if all(isinstance(it, str | os.PathLike) for it in several):
         return [os.path.expanduser(os.fsdecode(it)) for it in several]
@@ -123,7 +123,7 @@ class Reading:
         given = common | own.options
         self.decimal, self.format, self.encoding = given.get("decimal"), given.get("format"), given.get("encoding")
         self.verbatim, self.no_quotes = bool(given.get("verbatim")), bool(given.get("no_quotes"))
-        self._data, self._paths = own.data, _paths(own.data)
+        self._data, self._paths = own.data, paths_of(own.data)
         self.names = column_names(own.data) if self._paths is None else None
         if self.names == [] and isinstance(own.data, Sized) and len(own.data):
             raise InvalidError(f"{self.message}: the table has rows, but no columns")
