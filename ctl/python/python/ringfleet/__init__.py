@@ -59,6 +59,7 @@ from ._event_time import EventTime
 from ._features.feature import Feature
 from ._features.features import Features
 from ._features.live import LiveFeatures
+from ._features.skew import Skew
 from ._features.streams import FeatureGroup, FeatureStream, FeatureWindow
 from ._fields import Bounded, Fixed, Max, Min, Sum, f32, f64, i8, i16, i32, i64, u8, u16, u32, u64
 from ._history import backfill
@@ -121,6 +122,7 @@ __all__ = [
     "RowCounts",
     "Scorer",
     "SharedTable",
+    "Skew",
     "Sliding",
     "State",
     "Stats",

@@ -24,6 +24,7 @@ from .feature import Feature
 from .filling import History
 from .functions import Function, Where
 from .live import LiveFeatures
+from .skew import Skew, skew
 from .streams import FeatureStream
 
 if TYPE_CHECKING:
@@ -329,6 +330,42 @@ class Features:
         given = None if history is None else History.of(self._definition, history, until, on_skip)
         deployment.deploy(cluster, self._definition, given, log, reset, settings)
         return self.connect(cluster)
+
+    def skew(
+        self,
+        served: Data,
+        history: Mapping[Any, Data | Input] | Data | Input,
+        *,
+        tolerance: float = 1e-9,
+        on_skip: OnSkip = None,
+    ) -> Skew:
+        """Compares served features with the training set of the same events. No cluster is needed.
+
+        Args:
+            served: Rows of the [`log`][ringfleet.LiveFeatures.log] with all its columns, as a table or files. They are
+                held in memory.
+            history: As for `training_set`, with the served events and all before them. It is read several times.
+            tolerance: Two floats agree if they differ by at most this, plus this share of the training set's value.
+            on_skip: As for `training_set`.
+
+        Returns:
+            Which values differ, and why.
+
+        Raises:
+            InvalidError: As for `training_set`; or the rows are not of a log, or none of them is in the history.
+
+        Examples:
+            >>> features = rf.Features("watched")
+            >>> paid = features.stream("paid", time="at_ms", schema={"key": int, "cents": float})
+            >>> features["spent"] = paid.groupby("key").rolling("1h").sum("cents")
+            >>> live = features.deploy(cluster, log=True, shards=2)
+            >>> _ = live.ask_table(payments[::-1])
+            >>> features.skew(live.log(), payments).differences.to_pandas().drop(columns="time")
+              feature cause  served_row  history_row  served  backfilled
+            0   spent  late           0            2    50.0       300.0
+            >>> live.delete()
+        """
+        return skew(self._definition, served, history, tolerance, on_skip)
 
     def connect(self, cluster: Connection) -> LiveFeatures:
         """Returns the features of this name that are deployed. Only `warm` needs their definition.
