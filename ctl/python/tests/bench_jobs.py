@@ -26,6 +26,7 @@ import ringfleet as rf
 from bench_actors import RUNS, Figure, cluster, main, rates, timed
 from bench_features import in_a_folder
 from job_data import assert_same
+from oracle import load
 
 HANDBOOK = Path(__file__).parents[1] / "examples/handbook.py"
 CUSTOMERS, DAYS = 5000, 183
@@ -235,7 +236,7 @@ def paced(port, route, events):
 def three_keys():
     """The Handbook's features, and three of a device."""
     source = HANDBOOK.read_text().replace('"amount": float', '"device": int, "amount": float')
-    exec(compile(source, HANDBOOK, "exec"), names := {"__name__": "handbook"})
+    names = load(source.partition("if __name__")[0])
     features, device = names["features"], names["payments"].groupby("device")
     features["device_count_1d"] = device.rolling("1d").count("amount")
     features["device_max_7d"] = device.rolling("7d").max("amount")

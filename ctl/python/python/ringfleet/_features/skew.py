@@ -77,7 +77,8 @@ def _paired(served: Any, past: Any, names: list[str]) -> tuple[Any, Any]:
     import numpy
     import pyarrow
 
-    both, group = pyarrow.concat_tables([served.select(names), past.select(names)]), 0
+    both = pyarrow.concat_tables([served.select(names), past.select(names)])
+    group: Any = 0
     for column in both.columns:
         codes = column.combine_chunks().dictionary_encode(null_encoding="encode").indices.to_numpy().astype("int64")
         group = numpy.unique(group * len(both) + codes, return_inverse=True)[1]
@@ -88,8 +89,8 @@ def _paired(served: Any, past: Any, names: list[str]) -> tuple[Any, Any]:
         found[order] += numpy.arange(len(groups)) - numpy.searchsorted(groups[order], groups[order])
         return found
 
-    sides = map(numbered, numpy.split(group, [len(served)]))
-    _, ours, theirs = numpy.intersect1d(*sides, assume_unique=True, return_indices=True)
+    left, right = map(numbered, numpy.split(group, [len(served)]))
+    _, ours, theirs = numpy.intersect1d(left, right, assume_unique=True, return_indices=True)
     return ours, theirs
 
 
