@@ -446,6 +446,26 @@ class Connection:
         """Gives a durable set the history of a backfill, in the order of its times.
 
         Repeat an interrupted call: each event takes effect once. What the handlers publish reaches their topics.
+        A repeat needs the same history. Its rows may come in another order, except those of one key and time after an
+        interruption, and all if the release 3a53b0fc has warmed the set.
+
+        The set stores `until` at the end, and later input with event time skips the rows before it. A row that the
+        history cannot have is late instead: one of another message, outside its times, in one of its 16 longest gaps, or
+        beyond its number of rows in a stretch of time. Only that number is known, so the last rows of the stretch are
+        diverted, whichever were missing. Other missing rows pass for loaded, as do all in a granted set or one that an
+        earlier release has warmed. The call warns if its history ends early.
+
+        These are refused:
+
+        - A source with event time while the history has no end; a Kafka source waits. Repeat the call with `until`.
+        - A Kafka source, if Kafka has deleted records that may lie after `until`: a partition is left empty, or begins
+          later than `until` less the lateness. Warm with more, or set `when_expired: skip`.
+        - A new Kafka source of a warmed message without event time, or one with it and `start: latest`. Set `event_time`
+          and `start: earliest`; for the first, `accept: overlap`.
+        - A load without a producer that would send the last watermark before any source has followed. Pass `keep_open`.
+        - This call on a set whose watermark has another owner, so warm first.
+        - This call with `until` in the future, or without it if a few events lie in the future or 30 days after the
+          others. Pass the true end.
 
         Args:
             set: A durable set's name, or an actor class for the set of its name.

@@ -107,6 +107,13 @@ def backfill(
     A label sees the events of its key before its time, to the nanosecond that the rows have. A copy of the actor
     answers it, so it changes nothing. Up to 8 cores share the keys, with the same result.
 
+    The handlers of the history, of the labels and of watermarks are refused if they do one of these:
+
+    - Call `ctx.now`, `ctx.after` or `ctx.sender`, or reply later. The result would depend on when and from where a
+      message arrives.
+    - Tell or broadcast. Messages between actors arrive in any order, so give each set its events, and join the replies.
+    - Read a table or model that `tables` does not give. Today's rows would leak into the past.
+
     Args:
         actor: An actor class, or the path of a package, such as that of a Rust type.
         history: Maps each message, by class or name, to its rows in any order: a table, paths, or an
