@@ -50,27 +50,41 @@ impl Source {
             Self::Stream(_) if *options != ImportOptions::default() => {
                 Err(invalid("rows take no activation or other option of a model"))
             }
-            Self::Stream(reader) => encode(reader, schema).map(Encoded::Rows),
+            Self::Stream(reader) => encode(reader, schema),
         }
     }
 
-    /// As the first version of a table in this process.
-    pub fn into_data(self, ty: &ActorType, table: &TableDescriptor, options: &ImportOptions) -> Result<TableData> {
+    /// As the first version of a table in this process, with the warnings about its rows.
+    pub fn into_data(
+        self,
+        ty: &ActorType,
+        table: &TableDescriptor,
+        options: &ImportOptions,
+    ) -> Result<(TableData, Vec<String>)> {
         let encoded = self.import(&ringfleet_describe::schema_in(ty, table), options)?;
-        TableData::copy_of(table, 1, encoded.bytes()).map_err(invalid)
+        let warnings = encoded.warnings().iter().filter(|_| table.features().is_none());
+        let warnings = warnings.map(|warning| format!("{}: {warning}", table.name())).collect();
+        Ok((TableData::copy_of(table, 1, encoded.bytes()).map_err(invalid)?, warnings))
     }
 }
 
 enum Encoded {
     File(Imported),
-    Rows(Vec<u8>),
+    Rows { bytes: Vec<u8>, warnings: Vec<String> },
 }
 
 impl Encoded {
     fn bytes(&self) -> &[u8] {
         match self {
             Self::File(imported) => imported.bytes(),
-            Self::Rows(bytes) => bytes,
+            Self::Rows { bytes, .. } => bytes,
+        }
+    }
+
+    fn warnings(&self) -> &[String] {
+        match self {
+            Self::File(imported) => imported.warnings(),
+            Self::Rows { warnings, .. } => warnings,
         }
     }
 }
@@ -125,7 +139,7 @@ fn encoder(schema: &TableSchema) -> Result<Encoder> {
     }
 }
 
-fn encode(reader: arrow::Stream, schema: &TableSchema) -> Result<Vec<u8>> {
+fn encode(reader: arrow::Stream, schema: &TableSchema) -> Result<Encoded> {
     let mut encoder = BatchEncoder::of(encoder(schema)?, &reader.schema()).map_err(invalid)?;
     let (mut bytes, mut rows) = (Vec::new(), Rows::new());
     for batch in reader {
@@ -138,7 +152,7 @@ fn encode(reader: arrow::Stream, schema: &TableSchema) -> Result<Vec<u8>> {
             bytes.extend_from_slice(rows.payloads());
         }
     }
-    Ok(bytes)
+    Ok(Encoded::Rows { bytes, warnings: encoder.warnings() })
 }
 
 /// The positions among `names` of the columns that the table may use.
@@ -157,8 +171,7 @@ pub async fn put(
     let schema = schema(cluster, name).await?;
     let (encoded, schema) = env().run_blocking(move || (source.import(&schema, &options), schema)).await;
     let encoded = encoded?;
-    let (bytes, warnings) =
-        (encoded.bytes(), if let Encoded::File(it) = &encoded { it.warnings().to_vec() } else { Vec::new() });
+    let (bytes, warnings) = (encoded.bytes(), encoded.warnings().to_vec());
     let version = cluster.client()?.put_table(NewTable::bytes(&schema, bytes).note(note), cluster.timeout).await?;
     Ok((version_json(&version).to_string(), warnings))
 }

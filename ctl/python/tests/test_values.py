@@ -669,6 +669,10 @@ def test_the_rows_of_a_shared_table_get_their_defaults_on_every_path(operator, t
         found = {name.removeprefix("row."): it for name, it in put(row | {"zone": zone}).items()}
         assert np.isnan(found.pop("rate")) and found == expected | {"zone": zone, "tip": tip}, put
 
+    for put in (by_frame, by_backfill):
+        with pytest.warns(UserWarning, match="no column .*`fee`.* gets its default"):
+            put(absent)
+
     operator.deploy(meter("meter", "0.75"))
     assert by_frame(nulls)["row.fee"] == 0.75
     operator.deploy(meter("rival", "0.25"), shards=1)

@@ -123,18 +123,21 @@ fn run(
     events.push(labels);
     let kinds = events.iter().map(|it| Ok(handled(&ty, &it.reading.message)?.0));
     check(&loaded, &kinds.chain(watermark.map(Ok)).collect::<Result<Vec<_>>>()?, &tables)?;
-    let mut data = Vec::new();
+    let (mut data, mut warnings) = (Vec::new(), Vec::new());
     for (name, content) in tables {
         let table = whole.tables().into_iter().find(|table| table.name() == name);
         let table = table.ok_or_else(|| invalid(format!("{} reads no table `{name}`", ty.name)))?;
-        data.extend(content.map(|(source, options)| source.into_data(&whole, &table, &options)).transpose()?);
+        let Some((source, options)) = content else { continue };
+        let (version, more) = source.into_data(&whole, &table, &options)?;
+        data.push(version);
+        warnings.extend(more);
     }
     let keys = keys.keys(key_form(&options.key_form)?, &ty.name)?;
     let mut events = prepare(&ty, events, options, &keys)?;
     let labels = Vec::from_iter(events.pop());
     let read = |inputs| History::read(inputs, (Order::Time, None), options, counts);
     let (events, labels) = (read(events)?, read(labels)?);
-    let mut warnings = times::compare(&Vec::from_iter(events.times().chain(labels.times())))?;
+    warnings.extend(times::compare(&Vec::from_iter(events.times().chain(labels.times())))?);
     warnings.extend(events.warnings.iter().chain(&labels.warnings).cloned());
     warnings.extend(times::on_edges(&ty, &labels.sorted)?);
     let watermarks = watermark.map(|kind| (kind, Rule::new(options.lateness_ms, options.every_ms)));
