@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -135,13 +136,17 @@ class Definition:
             if len(found := positions_of(known, column)) != 1:
                 raise InvalidError(f"the model reads {column!r}, which names {len(found) or 'no'} features or columns of {self.asking.name!r}")
             names.append(known[found[0]])
-        categories = {}
+        imported, categories = import_options(model, file, {**options, "features": names}), {}
+        # A sample may have told categories that the file lacks.
+        told = dict(json.loads(imported)["categories"])
         for column, it in zip(names, inputs.features, strict=True):
-            if capacity(kinds[column]) and not it.categories:
-                raise InvalidError(f"{column!r} is text, but the model has no categories for it; train on a categorical column, or pass `categories`")
-            if it.categories:
-                categories[column] = it.categories if capacity(kinds[column]) else []
-        imported = import_options(model, file, {**options, "features": names})
+            if seen := it.categories or told.get(column):
+                categories[column] = seen if capacity(kinds[column]) else []
+            elif capacity(kinds[column]):
+                raise InvalidError(
+                    f"{column!r} is text, but the model's file has no categories for it; "
+                    "train on a categorical column, and pass a `sample` of the training data or `categories`"
+                )
         version = hashlib.sha256(file + imported.encode() + ascii(categories).encode()).hexdigest()[:8]
         name = checked_name("the score", name)
         scores = [name] if inputs.outputs == 1 else [f"{name}_{at}" for at in range(inputs.outputs)]

@@ -1,0 +1,278 @@
+"""Definitions of features, and their training sets. No test here needs a cluster."""
+
+import ast
+import math
+import warnings
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import polars as pl
+import pyarrow as pa
+import pytest
+import ringfleet as rf
+from feature_cases import HOUR, START, assert_same, expected, rows, shop, wide
+from pyarrow import parquet
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+
+
+@pytest.fixture(scope="module")
+def dev_cluster() -> None:
+    """Replaces that of the other tests."""
+
+
+def spending(time: str = "at", key: type = int, **options: object) -> rf.Features:
+    f = rf.Features("spending")
+    paid = f.stream("paid", time=time, schema={"card": key, "amount": float}, **options)
+    f["sum"] = paid.groupby("card").rolling("1h").sum("amount")
+    return f
+
+
+def column(table: rf.Table, name: str = "sum") -> list:
+    return [None if it != it else it for it in table.to_arrow()[name].to_pylist()]  # noqa: PLR0124
+
+
+def three(**changed: object) -> pd.DataFrame:
+    return pd.DataFrame({"at": [START, START + HOUR / 2, START + HOUR], "card": 7, "amount": [1.0, 2.0, 4.0]} | changed)
+
+
+def test_each_event_gets_what_loops_over_the_rows_give_it() -> None:
+    history = rows()
+    history["payments"].index = history["payments"].index[::-1] * 3
+    got = shop("shop").training_set(history).to_pandas()
+    assert list(got) == [*history["payments"], *shop("shop").names]
+    assert_same(got, expected(history))
+    assert_same(got, history["payments"].drop(columns="at"))
+
+
+@pytest.mark.parametrize("sees_ties", [True, False])
+def test_labels_keep_their_order_and_duplicates_and_count_nowhere(sees_ties: bool) -> None:
+    history, labels = rows(), rows(80, seed=1)["payments"]
+    labels.loc[0, "card"] = 99
+    given = labels.rename(columns={"at": "asked"})
+    got = shop("shop").training_set(history, given, time="asked", allow_exact_matches=sees_ties).to_pandas()
+    assert_same(got, expected(history, labels, sees_ties=sees_ties))
+
+
+def test_ties_and_edges_are_those_of_pandas() -> None:
+    frame, f = rows()["payments"].dropna().sort_values("at", kind="stable"), rf.Features("edges")
+    card, wanted = f.stream("paid", time="at", schema=frame[["card", "amount"]]).groupby("card"), {}
+    for closed in ("right", "both"):
+        for statistic in ("count", "sum", "mean", "var", "std", "min", "max"):
+            f[name := f"{statistic} {closed}"] = getattr(card.rolling("3h", closed=closed), statistic)("amount")
+            each = (getattr(it.rolling("3h", on="at", closed=closed)["amount"], statistic)() for _, it in frame.groupby("card"))
+            wanted[name] = pd.concat(each)[frame.index]
+    got = f.training_set(frame).to_pandas()
+    pd.testing.assert_frame_equal(got[f.names], pd.DataFrame(wanted), atol=1e-6, check_index_type=False)
+
+
+def test_200_features_are_split_among_states() -> None:
+    frame, f = rows(120)["payments"].dropna().sort_values("at", kind="stable"), wide("wide")
+    got = f.training_set(frame).to_pandas()
+    assert len(f.names) == 200 and f.source().count("@rf.actor") == 2 + 4
+    for key, hours in (("card", 1), ("card", 19), ("shop", 7)):
+        windows = [it.rolling(f"{hours}h", on="at")["amount"] for _, it in frame.groupby(key)]
+        assert_same(got, pd.DataFrame({f"{key}_max_{hours}": pd.concat(it.max() for it in windows)[frame.index]}))
+    assert all(got[f"share_{it}"].equals(got[f"card_count_{it}"] / got[f"shop_count_{it}"]) for it in range(1, 11))
+
+
+def test_the_bytes_of_a_key_are_those_of_its_states() -> None:
+    f = spending()
+    assert f.bytes_per_key() == {("card",): 3896}
+    card = f.answered.groupby("card")
+    f["mean"], f["rows"] = card.rolling("30d").mean("amount"), card.rolling("1h", capacity=240).count()
+    f["daily"] = card.rolling("30d", step="1d").sum("amount")
+    assert f.bytes_per_key() == {("card",): 3896 + 4032 + 16 + 392}
+    f["hourly"] = card.rolling("30d", step="1h").sum("amount")
+    with pytest.raises(rf.InvalidError, match="'hourly' takes 8,672 bytes.*widen its `step`"):
+        f.bytes_per_key()
+
+
+def test_buckets_hold_any_number_of_rows_and_an_overflow_is_told() -> None:
+    frame = pd.DataFrame({"at": [START + it * HOUR / 100 for it in range(300)], "card": 7, "amount": 1.0})
+    f = spending()
+    f["lean"] = f.answered.groupby("card").rolling("1d", step="1h").sum("amount")
+    f["small"] = f.answered.groupby("card").rolling("1d", capacity=200).sum("amount")
+    with pytest.warns(UserWarning, match="1 of the features are approximate.*'small' in 100 rows"):
+        got = f.training_set(frame, details=True).to_pandas()
+    assert got["lean"].tolist() == got["lean.rows"].tolist() == list(range(1, 301)) and got["lean.exact"].all()
+    assert got["small.exact"].tolist() == [True] * 200 + [False] * 100 and got["sum.exact"].all()
+
+
+TIMES = [START, START + HOUR / 2, START + HOUR]
+SECONDS = np.array([pd.Timestamp(it).timestamp() for it in TIMES])
+
+
+@pytest.mark.parametrize(
+    ("name", "times", "options"),
+    [
+        ("at", pd.Series(TIMES).astype("datetime64[s]"), {}),
+        ("at", pd.Series(TIMES).dt.tz_localize("Asia/Kathmandu"), {}),
+        ("at", ["2024-03-01T00:00:00Z", "2024-03-01T02:30:00+02:00", "2024-03-01 01:00"], {}),
+        ("at", SECONDS + 0.001, {"unit": "s"}),
+        ("at", [str(int(it)) for it in SECONDS], {"unit": "s"}),
+        ("at_us", SECONDS.astype("int64") * 10**6, {}),
+        ("at_ms", TIMES, {}),
+    ],
+)
+def test_times_in_any_form_give_the_same_windows(name: str, times: object, options: dict) -> None:
+    assert column(spending(name, **options).training_set(three(**{name: times}))) == [1, 3, 6]
+
+
+def test_a_label_does_not_see_an_event_later_in_its_millisecond() -> None:
+    frame = three(at=[START + timedelta(microseconds=it) for it in (900, 100, 500)])
+    assert column(spending().training_set(frame)) == [7, 2, 6]
+    assert column(spending().training_set(frame, frame.assign(at=START + timedelta(microseconds=499)))) == [2, 2, 2]
+
+
+def test_times_that_would_leak_are_refused_or_warned_of() -> None:
+    with pytest.raises(rf.InvalidError, match="declare a unit"):
+        spending().training_set(three(at=SECONDS))
+    in_seconds = three(at_ms=SECONDS)
+    with pytest.raises(rf.InvalidError, match="different scales"):
+        spending("at_ms").training_set(in_seconds, three(at_ms=SECONDS * 1000))
+    assert column(spending("at_ms").training_set(rf.Input(in_seconds, units={"at_ms": "s"}), three(at_ms=TIMES))) == [1, 3, 6]
+    with pytest.warns(UserWarning, match="'paid' have a time zone, and those of the labels have none"):
+        spending().training_set(three(at=pd.Series(TIMES).dt.tz_localize("UTC")), three())
+
+
+def test_a_function_sees_a_time_in_its_own_zone_and_a_table_keeps_its_types() -> None:
+    f, berlin = spending(), pd.Series(TIMES).dt.tz_localize("UTC").dt.tz_convert("Europe/Berlin")
+    schema = {"card": int, "since": datetime, "born": date, "id": int, "is_new": bool}
+    users = f.table("users", key="card", time="at", schema=schema)
+    for name in list(schema)[1:]:
+        f[name] = users.latest(name, max_age="45m")
+    f["hours"] = lambda at, since: 100 * at.hour + since.hour
+    row = {"at": berlin[:1], "card": 7, "since": berlin[2], "born": date(1960, 1, 2), "id": 2**62 + 1, "is_new": False}
+    got = f.training_set({"paid": three(at=berlin), users: pd.DataFrame(row)}).to_arrow().select(f.names[1:]).to_pylist()
+    assert got[1] == {it: row[it] for it in f.names[1:5]} | {"hours": 102} and str(got[1]["since"].tzinfo) == "Europe/Berlin"
+    assert math.isnan(got[2].pop("hours")) and set(got[2].values()) == {None}
+
+
+@pytest.mark.parametrize(
+    ("key", "cards"),
+    [
+        (int, [7.0, math.nan, 7.0]),
+        (int, ["7", "", "7.0"]),
+        (str, [7.0, math.nan, 7.0]),
+        (str, pd.Categorical(["NA", None, "NA"], ["x", "NA"])),
+        (str, [b"a", b"", b"a"]),
+    ],
+)
+def test_keys_in_any_form_are_one_key_and_a_null_is_none(key: type, cards: object) -> None:
+    frame = three(card=cards, at=START, amount=[Decimal("1.5"), Decimal(2), Decimal(4)])
+    assert column(spending(key=key).training_set(frame)) == [1.5, None, 5.5]
+
+
+def test_a_bad_row_keeps_its_place_and_counts_under_no_key() -> None:
+    f, skipped = spending(check=lambda amount: amount != 13), []
+    f["rows"] = f.answered.groupby("card").rolling("1h").count()
+    f["inverse"] = f.answered.groupby("card").rolling("1h").sum(lambda amount: 1 / amount)
+    frame = pd.DataFrame({"at": START, "card": 7, "amount": ["1", "0", "13", "many", "2", "4", "4"]})
+    frame.loc[4, "at"], frame.loc[5, "at"] = pd.NaT, datetime(1969, 1, 1)
+    got = f.training_set(frame, on_skip=skipped.append)
+    assert column(got) == [1, *[None] * 5, 5] and column(got, "rows")[-1] == 2 and column(got, "inverse")[-1] == 1.25
+    causes = ["divide_by_zero at", "`check`", "'amount' is a number, not 'many'", "'at' is null", "from 1970"]
+    assert [it["row"] for it in skipped] == [1, 2, 3, 4, 5] and all(a in b["cause"] for a, b in zip(causes, skipped))
+    with pytest.warns(UserWarning, match="5 of 7 rows of 'paid' are bad.*row 1"):
+        f.training_set(frame)
+    with pytest.raises(rf.InvalidError, match="15 of 21 rows"):
+        f.training_set(pd.concat([frame] * 3))
+
+
+def test_a_derived_feature_is_missing_if_it_raises_and_reported_beyond_a_limit() -> None:
+    f = spending()
+    f["log"] = lambda amount: math.log(amount - 1)
+    f["huge"] = lambda amount: int(amount) ** 40
+    with pytest.warns(UserWarning, match="row 2: a function fails with overflow"):
+        got = f.training_set(three())
+    assert column(got, "log") == [None, 0, None] and column(got) == [1, 3, 6]
+
+
+def test_names_and_texts_stay_text() -> None:
+    odd = ["a'\"\\\n{x}", "class", "datetime", "nan", "rf", "self", "_NAN", "é", "a b", "a_b", "A_B", "key", "1", "x" * 99]
+    f = rf.Features("odd")
+    stream = f.stream("'''\nraise SystemExit", time="float", schema=dict.fromkeys(odd, int) | {"Entry": rf.Bounded[str, 16]})
+    for name in odd:
+        f[f"{name}\n'"] = stream.groupby(odd[0]).latest(name, where={"Entry": odd[0]}, default=-1)
+    f["max"] = lambda row: row["a'\"\\\n{x}"] + row.datetime + row["a b"] + row.a_b
+    frame = pd.DataFrame({name: at for at, name in enumerate(odd)} | {"float": TIMES[:2], "Entry": odd[0]})
+    got = f.training_set(frame).to_pandas()[f.names]
+    assert got.values.tolist() == [[-1] * len(odd) + [19], [*range(len(odd)), 19]]
+    assert not any(isinstance(it, ast.Raise) for it in ast.walk(ast.parse(f.source())))
+    classes = f._definition.module(plan := f._definition.plan(), plan.parts).run()
+    assert rf.build(classes["Entry"]) and rf.build(classes["Gather"])
+
+
+def test_functions_keep_the_values_of_their_turn_in_a_loop() -> None:
+    f = spending()
+    for limit in (1, 2):
+        f[f"over {limit}"] = lambda row: row.amount > limit  # noqa: B023
+    assert f.training_set(three()).to_pandas()[f.names[1:]].values.tolist() == [[0, 0], [1, 0], [1, 1]]
+
+
+def test_all_forms_of_tables_and_files_give_one_result(tmp_path: Path) -> None:
+    frame = three(card=["007", "7", "007"], at=START, note=["a", "b", None])
+    frame.to_parquet(tmp_path / "a.parquet")
+    frame.to_csv(tmp_path / "a.csv", index=False)
+    frame.to_json(tmp_path / "a.jsonl", orient="records", lines=True, date_format="iso")
+    frame.assign(day=[1, 2, 10]).to_parquet(tmp_path / "days", partition_cols=["day"])
+    forms = [tmp_path / it for it in ("a.parquet", "a.csv", "a.jsonl", "days")]
+    forms += [pl.from_pandas(frame), pl.from_pandas(frame).lazy(), pa.table(frame).to_reader(), frame.set_index("at")]
+    forms += [rf.Input(frame.rename(columns={"amount": "sum of money"}), columns={"amount": "sum of money"})]
+    for form in forms:
+        got = spending(key=str).training_set(form)
+        assert (column(got), column(got, "card"), column(got, "note")) == ([1, 2, 5], ["007", "7", "007"], ["a", "b", None]), form
+    assert spending(key=str).training_set(tmp_path / "a.csv").to_pandas()["amount"].tolist() == [1, 2, 4]
+
+
+def test_no_rows_give_no_rows_or_empty_windows() -> None:
+    assert list(spending().training_set(three()[:0]).to_pandas()) == ["at", "card", "amount", "sum"]
+    assert len(spending().training_set(three(), three()[:0])) == 0
+    assert column(spending().training_set(pd.DataFrame(), three())) == [0, 0, 0]
+
+
+def test_labels_beyond_the_memory_come_back_in_their_order(tmp_path: Path) -> None:
+    order = np.random.default_rng(0).permutation(140_000)
+    parquet.write_table(pa.table({"at_ms": order, "card": order % 1000, "amount": order * 1.0}), tmp_path / "in.parquet")
+    f = spending("at_ms")
+    del f["sum"]
+    f["previous"] = f.answered.groupby("card").latest("amount", default=-1)
+    for to in (None, tmp_path / "out.parquet"):
+        got = f.training_set(tmp_path / "in.parquet", to=to, memory_mib=0.2)
+        assert len(got) == len(order) and np.array_equal(got.to_arrow()["previous"], np.maximum(order - 1000, -1))
+    assert sorted(it.name for it in tmp_path.iterdir()) == ["in.parquet", "out.parquet"]
+
+
+def test_a_wrong_definition_or_input_names_its_cause() -> None:
+    def refused(cause: str, call: object, *arguments: object, **options: object) -> None:
+        with pytest.raises(rf.InvalidError, match=cause), warnings.catch_warnings():
+            call(*arguments, **options)
+
+    f = spending()
+    card = f.answered.groupby("card")
+    refused("no column 'cart'", f.answered.groupby, "cart")
+    refused("declare it as int or str", f.answered.groupby, "amount")
+    refused("keep buckets", card.rolling, "1d", capacity=1000)
+    refused("'7' is no value of the type int", card.rolling, "1d", where={"card": "7"})
+    refused("parameter `cents`", card.rolling, "1d", where=lambda card, cents: True)
+    refused("say what it counts", f.stream, "other", time="at", schema={"at": int})
+    refused("no columns named 'amount'", f.training_set, three().drop(columns="amount"))
+    refused("have a column 'sum' already", f.training_set, three(sum=0))
+    refused("has rows for 'payed'", f.training_set, {"payed": three()})
+    f["theirs"] = f.stream("other", time="at", schema={"card": str}).groupby("card").time_since_last()
+    refused("differ in their types", f.source)
+    f["theirs"] = f.stream("third", time="at", schema={"card": int}).groupby("card").time_since_last()
+    refused("no rows for 'third'", f.training_set, {"paid": three()})
+    f["amount"] = f["sum"]
+    refused("'amount' names two things", f.source)
+    f = spending()
+    f["typo"] = lambda row: row.amuont
+    with pytest.raises(rf.CompileError, match="amuont"):
+        f.training_set(three())
+    f["typo"] = lambda row: row["amuont"]
+    with pytest.raises(rf.CompileError, match="amuont"):
+        f.training_set(three())
