@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from .batches import columns_of
 from .entry_code import MODE, message_names
+from .part_code import DETAILS
 from .plan import Plan
 from .steps import CAUSES
 from .training import details_of
@@ -87,7 +88,7 @@ def served(cluster: Connection, plan: Plan, topic: str) -> Any:
         found |= {name: columns[name] for name in ["_arrived_ms"] if name in columns} | named(columns, fields)
         for name, (part, at) in plan.places().items():
             if f"_part{part.number}_rows" in columns and name in found:
-                found |= details_of(name, at, *(columns[f"_part{part.number}_{it}"] for it in ("rows", "newest_ms", "inexact")))
+                found |= details_of(name, at, *(columns[f"_part{part.number}_{it}"] for it in DETAILS))
         tables.append(pyarrow.table(found))
     return stacked(tables).sort_by("_sequence") if tables else pyarrow.table({"_sequence": pyarrow.array([], pyarrow.int64())})
 

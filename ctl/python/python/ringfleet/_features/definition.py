@@ -12,7 +12,7 @@ from .._errors import InvalidError
 from .._inputs import Inputs, positions_of
 from .._models import ModelOptions, content, import_options
 from .._tables import as_file, default_note
-from . import answer_code, entry_code, part_code
+from . import answer_code, entry_code, pages, part_code
 from .code import Module
 from .columns import capacity, checked_name
 from .feature import Feature, Input
@@ -95,17 +95,30 @@ class Definition:
         plan.scoring = self.model.scoring if self.model else None
         return plan
 
-    def module(self, plan: Plan, new: Sequence[Part], retiring: Sequence[Part] = ()) -> Module:
-        """The classes `Entry` and `Gather`, and `Part1` and so on for the new parts."""
+    def _outputs(self, plan: Plan) -> dict[str, str]:
+        kinds = self.kinds_before(None)
+        return {field: kinds.get(name, "float") for name, field in plan.outputs().items()}
+
+    def reply(self, plan: Plan) -> pages.Pages:
+        return pages.reply_of(self._outputs(plan))
+
+    def module(self, plan: Plan, new: Sequence[Part], retiring: Sequence[Part] = (), former: pages.Pages | None = None) -> Module:
+        """The classes `Entry` and `Gather`, and `Part1` and so on for the new parts. They also know a `former` reply."""
+        schema, reply = plan.streams[plan.answered], self.reply(plan)
+        event = {schema.fields[it]: schema.columns[it] for it in schema.used}
+        plan.reply, plan.publishes = plan.reply or reply, len(pages.paged(event | self._outputs(plan))) == 1
+        replies = [reply, former] if former and former != reply else [reply]
         module = Module()
         entry_code.write_messages(module, plan)
+        for it in replies:
+            pages.write(module, "Answer", it)
         for part in (*plan.parts, *retiring):
             part_code.write_messages(module, part)
         for part in new:
             part_code.write_actor(module, plan, part, self.features, is_live=True)
-        answer_code.write_actor(module, plan, self.features, list(retiring))
+        answer_code.write_actor(module, plan, self.features, list(retiring), replies)
         checks = {name: it._check for name, it in self.streams.items()}
-        entry_code.write_actor(module, plan, checks, self.inputs(), self.max_ahead_ms)
+        entry_code.write_actor(module, plan, checks, self.inputs(), self.max_ahead_ms, replies)
         return module
 
     def offline(self, plan: Plan) -> dict[str, Any]:

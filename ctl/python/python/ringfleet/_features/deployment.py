@@ -113,7 +113,8 @@ def _note_waiting(definition: Definition, plan: Plan, serving: Scoring | None) -
 
 
 def _classes(definition: Definition, plan: Plan, new: Sequence[Part], retiring: Sequence[Part]) -> dict[str, Any]:
-    return definition.module(plan, new, retiring).run()
+    """The entry still asks for the reply that clients know."""
+    return definition.module(plan, new, retiring, plan.reply).run()
 
 
 def _check_compiles(classes: Mapping[str, Any], new: Sequence[Part]) -> None:
@@ -141,6 +142,13 @@ def _deploy_entry(cluster: Connection, plan: Plan, classes: Mapping[str, Any]) -
     cluster.deploy(classes["Entry"], on_failure="skip", shards=1, **_CONSENT, **_settings(plan, "placement", "recovery"))
 
 
+def _switch_reply(cluster: Connection, definition: Definition, plan: Plan) -> None:
+    """By now the entry has declared the new reply, so a client that asks from here on can read it."""
+    former, plan.reply = plan.reply, definition.reply(plan)
+    if former != plan.reply:
+        _deploy_entry(cluster, plan, definition.module(plan, [], [], former).run())
+
+
 def _unfilled(cluster: Connection, plan: Plan) -> list[Part]:
     """The parts that can take a history."""
     is_live = {it: has_events(cluster, plan, it) for it in {part.stream for part in plan.parts if part.is_empty}}
@@ -165,6 +173,7 @@ def warm(cluster: Connection, definition: Definition, history: History) -> None:
     _deploy_entry(cluster, plan, classes)
     unfinished(cluster, plan)
     _deploy_gather(cluster, plan, classes)
+    _switch_reply(cluster, definition, plan)
     _remove_unused(cluster, plan.name, plan)
 
 
@@ -206,6 +215,7 @@ def deploy(cluster: Connection, definition: Definition, history: History | None,
         fill(cluster, definition, plan, new, history)
         classes = _classes(definition, plan, [], [])
     _deploy_entry(cluster, plan, classes)
+    _switch_reply(cluster, definition, plan)
     if retiring:
         unfinished(cluster, plan)
     _remove_unused(cluster, plan.name, plan)

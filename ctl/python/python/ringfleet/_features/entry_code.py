@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from .._actors import SENDS_MAX
 from .._errors import InvalidError
 from .._keys import text_hash
+from . import pages
 from .code import Module, method, when
 from .columns import MESSAGE_BYTES_MAX, NANOS, Schema, bytes_of, capacity, identifiers
 from .feature import Input
@@ -25,7 +26,7 @@ _PLAN_PAGE_BYTES = 480
 # Of the library's own fields in the messages that carry an event.
 _EVENT_HEAD_BYTES = 40
 _OWN_NAMES = re.compile(
-    r"rf|steps|nan|sqrt|date|datetime|Accepted|Clock|Entry|Finish|Gather|Opened|Page|PlanPage|PlanText|Status"
+    r"rf|steps|nan|sqrt|date|datetime|Accepted|Clock|Declare|Entry|Finish|Gather|Opened|Page|PlanPage|PlanText|Status"
     r"|(Answer|Answered|Log|Part|Relayed|Row)_?[0-9a-f]\w*"
 )
 
@@ -46,7 +47,7 @@ def write_messages(module: Module, plan: Plan) -> None:
         time, *others = (module.field(schema.fields[name], kind) for name, kind in schema.columns.items())
         module.add("message", message_names(plan)[stream], [time, f"{MODE}: _Byte = 0", *others])
     event = f"event: {message_names(plan)[plan.answered]}"
-    module.add("message", "Opened", ["asker: rf.ReplyTo", "arrived_ms: int", "parts: int", event])
+    module.add("message", "Opened", ["asker: rf.ReplyTo", "arrived_ms: int", "parts: int", "reply: int", event])
 
 
 def _unix_ms(schema: Schema) -> str:
@@ -60,7 +61,9 @@ def _key(schema: Schema, columns: list[str]) -> tuple[str, str]:
     """The condition that an event has the key, and its hash."""
     values = {f"e.{schema.fields[it]}": capacity(schema.columns[it]) for it in columns}
     exists = " and ".join(f"{it} is not None" + f" and {it} != ''" * bool(is_text) for it, is_text in values.items())
-    return exists, f"rf.key_hash({', '.join(values)})" if len(values) == 1 else f"rf.key_hash(({', '.join(values)}))"
+    if len(values) > 1:
+        return exists, f"rf.key_hash(({', '.join(values)}))"
+    return exists, f"{'steps.text_key' if any(values.values()) else 'rf.key_hash'}({', '.join(values)})"
 
 
 class _Stream:
@@ -124,7 +127,7 @@ class _Stream:
         lines += when("is_counted", [f"{clock}.note(m.at_ms)"])
         if self.is_answered:
             lines += [f"is_answered, parts = is_counted or e.{MODE} != steps.TELL, 0", "self.tickets += 1"]
-            opened = "Opened(m.asker, ctx.now_ms(), parts, e)"
+            opened = f"Opened(m.asker, ctx.now_ms(), parts, {pages.number_of(self.plan.reply)}, e)"
             sends.append(when("is_answered", [f"ctx.tell({self.plan.answer_set!a}, self.tickets, {opened})"]))
         lines += [line for send in sends for line in send]
         return method(f"on_relayed{self.number}(self, m: Relayed{self.number}, ctx: rf.Ctx)", lines)
@@ -144,11 +147,12 @@ def write_actor(
     checks: Mapping[str, Filter | None],
     inputs: Mapping[str, Input],
     max_ahead_ms: int | None,
+    replies: list[pages.Pages],
 ) -> str:
     """`checks` has every stream that is still defined. Returns the name of the class."""
     text, numbers = plan.to_json(), range(len(plan.streams))
-    pages = [f"    {text[at : at + _PLAN_PAGE_BYTES]!a}," for at in range(0, len(text), _PLAN_PAGE_BYTES)]
-    module.statement("\n".join(["_PLAN = (", *pages, ")"]))
+    texts = [f"    {text[at : at + _PLAN_PAGE_BYTES]!a}," for at in range(0, len(text), _PLAN_PAGE_BYTES)]
+    module.statement("\n".join(["_PLAN = (", *texts, ")"]))
     _write_clock(module)
     module.add("message", "Accepted", [])
     module.add("message", "PlanPage", ["page: int"])
@@ -170,4 +174,7 @@ def write_actor(
     lines += method("on_status(self, m: Status, ctx: rf.Ctx)", status)
     page = f"ctx.reply(PlanText(_PLAN[m.page % len(_PLAN)], len(_PLAN), {text_hash(text)}))"
     lines += method("on_plan_page(self, m: PlanPage, ctx: rf.Ctx)", [page])
+    module.add("message", "Declare", [])
+    declared = [f"ctx.reply({pages.made('Answer', it, {})[0]})" for it in replies]
+    lines += method("on_declare(self, m: Declare, ctx: rf.Ctx)", ["# It tells clients the fields of an answer.", *declared])
     return module.add(f"actor({plan.name!a}, max_sends={min(2 + 2 * len(plan.parts), SENDS_MAX)})", "Entry", lines)

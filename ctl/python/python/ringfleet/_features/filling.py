@@ -16,7 +16,7 @@ from .._errors import InvalidError, RefusedError
 from .._progress import metered
 from .._reading import Reading
 from .._rows import account
-from .batches import Spool, is_in_memory, reader_of
+from .batches import Spool, batch_of, columns_of, is_in_memory, reader_of
 from .cleaning import OnSkip, Source
 from .definition import Definition, stream_name
 from .part_code import row_name
@@ -97,10 +97,17 @@ def _cut(cluster: Connection, plan: Plan, stream: str) -> tuple[int, int]:
 
 
 def _warm(cluster: Connection, plan: Plan, part: Part, prepared: Prepared, end: tuple[int, int]) -> None:
-    rows = keyed_rows(_before(prepared, *end), part, part.by, COUNT | PAST)
-    reading = Reading(row_name(part), reader_of(rows), key_names(part), {})
-    # The guards of `warm` are for a source that follows the history in the same set. Here the entry has them.
-    settings = _history.settings(key_form(prepared, part.by), "at_ms", None, _MEMORY_MIB)
+    from pyarrow import compute
+
+    def with_order(batch: Any) -> Any:
+        # `warm` refuses times that are near the future or follow a long gap, which the entry's own guard may allow. So
+        # it sorts by the unused ticket, which has the time at a thousandth of its scale.
+        order = compute.divide(batch["at_ms"].cast("int64"), 1000).cast(batch["at_ms"].type)
+        return batch_of(columns_of(batch) | {"ticket": order})
+
+    rows = map(with_order, keyed_rows(_before(prepared, *end), part, part.by, COUNT | PAST))
+    reading = Reading(row_name(part), reader_of(rows), key_names(part), {"units": {"ticket": "ms"}})
+    settings = _history.settings(key_form(prepared, part.by), "ticket", None, _MEMORY_MIB)
     with metered(None) as meter:
         ended = cluster._native.warm(plan.set_of(part), [(reading, reading.source(None))], settings, meter).wait()
     account((*ended[:5], []))

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, final
 
 from .. import _errors
 from .._convert import field
-from .._errors import ActorError, InvalidError, RefusedError
+from .._errors import ActorError, InvalidError, RefusedError, UnknownOutcomeError
 from .._history import Time, time_text
 from .._reading import Data, Input, Reading
 from .._row_counts import RowCounts
@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from .._blocking import Connection
 
 _KEY, _POSITION = "_ringfleet_key", "_ringfleet_position"
-# Each row of a wide answer keeps an actor until its last page is fetched.
-_WIDE_ROWS = 4096
+# The rows of one call, which must be shorter than a deployment, and of which each wide one keeps an actor meanwhile.
+_ASKED_ROWS = 16_384
 
 
 def _value(value: Any, kind: str, unit: str | None) -> object:
@@ -58,6 +58,12 @@ def _cell(value: Any) -> object:
     if isinstance(value, float) and value != value:  # noqa: PLR0124
         return None
     return value if isinstance(value, int | float | str | None) else field(value)
+
+
+def _why_bad(error: str) -> str | None:
+    """None unless the text is that of a handler's fault."""
+    fault = re.search(r"\b(?:user:(\d+)|overflow|divide_by_zero|out_of_bounds|out_of_fuel)\b.*", error)
+    return fault and CAUSES.get(int(fault[1] or 0), f"a function fails with {fault[0]}")
 
 
 def _messages(rows: Rows, schema: Schema, mode: int) -> dict[str, Any]:
@@ -129,13 +135,14 @@ class LiveFeatures:
         try:
             reply = self._cluster.ask(self.name, 0, self._messages[schema.name], fields | {MODE: mode})
         except ActorError as error:
-            code = re.search(r"\buser:(\d+)", str(error))
-            raise InvalidError(f"the event is skipped: {CAUSES.get(int(code[1]), error) if code else error}") from None
+            raise (InvalidError(f"the event is skipped: {cause}") if (cause := _why_bad(str(error))) else error) from None
+        if not reply.message.startswith(("Answer", "Accepted")):
+            raise UnknownOutcomeError("the event is counted, but its answer is of a deployment that has come in between")
         found = dict(reply.fields)
         for page in range(1, found.pop("_pages", 0)):
             more = self._cluster.ask(self._plan.answer_set, found["_ticket"], "Page", {"page": page})
             if more.message != f"{reply.message.removesuffix('_0')}_{page}":
-                raise RefusedError("the event is counted, but the features were replaced while its answer was read")
+                raise UnknownOutcomeError("the event is counted, but the features were replaced while its answer was read")
             found |= more.fields
         found.pop("_ticket", None)
         names = self._names
@@ -215,14 +222,13 @@ class LiveFeatures:
         source, skips = Source(rows, schema), Skips(schema.name, on_skip)
         for read in source.read(schema.used):
             batch, places = batch_of(_messages(read, schema, ASK)), numpy.flatnonzero(read.is_good)
-            step, parts = max(1, len(batch)) if self._plan.replies_whole else _WIDE_ROWS, []
+            step, parts = _ASKED_ROWS // len(self._plan.reply), []
             for start in range(0, len(batch), step):
                 columns, failures = self._ask_batch(batch.slice(start, step), schema)
                 for at, (error, cause) in sorted(failures.items()):
-                    if error != "ActorError":
+                    if not (why := _why_bad(cause)):
                         raise getattr(_errors, error)(f"row {read.first_row + places[start + at]} got no answer: {cause}")
-                    code = re.search(r"\buser:(\d+)", cause)
-                    read.bad[int(places[start + at])] = CAUSES.get(int(code[1]), cause) if code else cause
+                    read.bad[int(places[start + at])] = why
                 # A table without columns would have no rows.
                 parts.append(pyarrow.table(columns | {_KEY: batch[_KEY].slice(start, step)}))
             is_sent = numpy.zeros(len(read.whole), bool)
@@ -394,7 +400,7 @@ class LiveFeatures:
             RefusedError: The answer exceeds one message.
         """
         schema = self._schema(stream)
-        if schema.name == self._plan.answered and not self._reload().replies_whole:
+        if schema.name == self._plan.answered and len(self._reload().reply) > 1:
             raise RefusedError("the features exceed one message of 512 bytes; use `ask` in Python")
         return f"/v1/sets/{self.name}/actors/0/ask/{self._messages[schema.name]}"
 

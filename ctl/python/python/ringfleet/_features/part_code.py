@@ -10,6 +10,8 @@ from .functions import constant
 from .plan import Part, Plan
 from .slots import Slot, slots_of
 
+# The fields of a part's reply that say how its values have come about.
+DETAILS = ("rows", "newest_ms", "inexact")
 _STATISTICS = {"count": "count", "sum": "sum", "mean": "mean", "var": "variance", "min": "minimum", "max": "maximum"}
 
 

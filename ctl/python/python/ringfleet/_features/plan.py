@@ -14,6 +14,7 @@ from .._errors import InvalidError, RefusedError
 from .columns import MESSAGE_BYTES_MAX, Schema, bytes_of, identifiers
 from .feature import Feature, Input
 from .functions import digest
+from .pages import Pages
 from .slots import HEAD_BYTES, STATE_BYTES_MAX, slot_key, slots_of
 
 _FORMAT = 1
@@ -65,7 +66,8 @@ class Plan:
     """`streams` has every stream that was ever deployed, since its position numbers its fields in the entry's state.
 
     `features` maps each name to its signature, which is empty for a derived one. Each `wave` of new parts begins at its
-    own point of the streams.
+    own point of the streams, and the features that are `waiting` are missing until it is filled. `reply` is the layout
+    of the answers that the entry asks for.
     """
 
     name: str
@@ -80,7 +82,7 @@ class Plan:
     scoring: Scoring | None = None
     logs: bool = False
     publishes: bool = True
-    replies_whole: bool = True
+    reply: Pages = field(default_factory=list)
     settings: dict[str, Any] = field(default_factory=dict)
 
     def to_json(self) -> str:

@@ -122,6 +122,16 @@ def key_names(part: Part) -> list[str]:
     return [f"k{at}" for at in range(len(part.by))]
 
 
+def _text_keys(texts: Any) -> Any:
+    """As `steps.text_key` hashes them."""
+    from pyarrow import compute
+
+    if not compute.any(is_hex := compute.starts_with(texts, "0x")).as_py():
+        return texts
+    is_hash = compute.and_(is_hex, compute.equal(compute.utf8_length(texts), 18))
+    return compute.if_else(is_hash, compute.binary_join_element_wise("=", texts, ""), texts)
+
+
 def part_rows(batch: Any, part: Part, key: Sequence[str], mode: int, *, has_inputs: bool = True) -> Any:
     """A prepared batch as messages for a part, with the rows that lack the key."""
     import numpy
@@ -129,6 +139,8 @@ def part_rows(batch: Any, part: Part, key: Sequence[str], mode: int, *, has_inpu
 
     columns = columns_of(batch)
     rows = {name: columns[it] for name, it in zip(key_names(part), key, strict=True)}
+    if len(key) == 1 and pyarrow.types.is_string(columns[key[0]].type):
+        rows["k0"] = _text_keys(rows["k0"])
     rows |= {"at_ms": columns[NANOS], "mode": pyarrow.array(numpy.full(len(batch), mode, "uint8"))}
     for at, (signature, _) in enumerate(part.inputs):
         rows |= picked(columns, OWN + signature, f"x{at}") if has_inputs and OWN + signature in columns else {}

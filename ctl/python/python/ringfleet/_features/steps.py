@@ -34,6 +34,11 @@ def number(value: Any) -> float:
     return nan if value is None else float(value)
 
 
+def text_key(text: str) -> int:
+    # A handler would take such a text for the hash that it spells.
+    return key_hash("=" + text) if text.startswith("0x") and len(text) == 18 else key_hash(text)
+
+
 def text_item(text: str | None) -> int | None:
     # The prefix keeps a text that is empty or spells a hash apart.
     return None if text is None else key_hash("=" + text)
