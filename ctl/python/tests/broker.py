@@ -31,6 +31,7 @@ def apache_kafka(folder):
         f"process.roles=broker,controller\nnode.id=0\nlog.dirs=data\ncontroller.quorum.voters=0@{controller}\n"
         f"listeners=PLAINTEXT://{plain},CONTROLLER://{controller}\ncontroller.listener.names=CONTROLLER\n"
         f"num.partitions={PARTITIONS}\noffsets.topic.replication.factor=1\noffsets.topic.num.partitions=1\n"
+        "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\ntransaction.state.log.num.partitions=1\n"
     )
     java = ["java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", f"{JARS}/*"]
     formatting = ["kafka.tools.StorageTool", "format", "-t", "A" * 21 + "Q", "-c", "kafka.properties"]

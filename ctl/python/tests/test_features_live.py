@@ -17,6 +17,7 @@ import ringfleet as rf
 import xgboost
 from broker import BINARY, JARS, apache_kafka, free_port, running, until
 from feature_cases import HOUR, START, assert_same, expected, records, rows, shop, wide
+from ringfleet._features.status import set_types
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 CUT = START + 20 * HOUR
@@ -82,7 +83,7 @@ def test_a_warmed_deployment_serves_and_logs_the_training_set(cluster: rf.Connec
         assert_same(pd.DataFrame([live.get(records(label)[0])], label.index), expected(history, label))
     assert len(live.log()) == len(served) and not len(live.answers())
     live.delete()
-    assert not cluster.tables()
+    assert not [it for it in cluster.tables() if it.sets]
 
 
 def test_a_bad_event_counts_under_no_key_and_is_reported(cluster: rf.Connection) -> None:
@@ -184,7 +185,9 @@ def test_features_and_a_model_change_under_load(cluster: rf.Connection) -> None:
     is_new, is_old = (np.isclose(served["score"], it["score"], rtol=1e-5) for it in (wanted, before))
     switch = 1 + np.flatnonzero(~is_new).max()
     assert is_old[:switch].all() and 3 * waiting < switch <= 3 * (filled + 1)
-    assert len(cluster.sql('select * from "changing.part1"')) and len([it for it in cluster.tables() if it.sets]) == 1
+    assert len([it for it in cluster.tables() if it.sets == ["changing.answer"]]) == 1
+    # The part of `sales` is gone.
+    assert sum(it.startswith("changing.part") for it in set_types(cluster)) == 3
     changed.delete()
 
 

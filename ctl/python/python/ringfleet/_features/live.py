@@ -62,8 +62,8 @@ def _cell(value: Any) -> object:
 
 def _why_bad(error: str) -> str | None:
     """None unless the text is that of a handler's fault."""
-    fault = re.search(r"\b(?:user:(\d+)|overflow|divide_by_zero|out_of_bounds|out_of_fuel)\b.*", error)
-    return fault and CAUSES.get(int(fault[1] or 0), f"a function fails with {fault[0]}")
+    fault = re.search(r"handler_failed \((?:its code (\d+)|(.*?))\)(.*)", error)
+    return fault and CAUSES.get(int(fault[1] or 0), f"a function fails with {fault[2]}{fault[3]}")
 
 
 def _messages(rows: Rows, schema: Schema, mode: int) -> dict[str, Any]:
