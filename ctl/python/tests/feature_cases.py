@@ -18,7 +18,9 @@ def shop(name: str) -> rf.Features:
     f = rf.Features(name)
     paid = f.stream("payments", time="at", schema=PAYMENT)
     frauds = f.stream("fraud labels", time="at_ms", schema={"store": str, "is_fraud": bool})
-    holders = f.table("holders", key="card", time="at", schema={"card": int, "home": str, "op": str}, deleted={"op": "d"})
+    holders = f.table(
+        "holders", key="card", time="at", schema={"card": int, "home": str, "op": str}, deleted={"op": "d"}
+    )
     card = paid.groupby("card")
     f["count"] = card.rolling("6h", capacity=60).count("amount")
     f["mean"] = card.rolling("6h", capacity=60).mean("amount")
@@ -43,10 +45,20 @@ def rows(count: int = 300, seed: int = 0) -> dict[str, pd.DataFrame]:
     times, cards = [START + it * HOUR / 2 for it in range(count // 4)], [-1, 0, 1, 2, 3, 2**62, None]
     shops = ["007", "7", "a,b", "NULL", "0x0123456789abcdef", "é", None]
     paid = [
-        (pick(times), pick(cards), pick(cards), pick(shops), pick(["eu", "us", "", None]), pick([None, 0, *range(5, 99, 7)]))
+        (
+            pick(times),
+            pick(cards),
+            pick(cards),
+            pick(shops),
+            pick(["eu", "us", "", None]),
+            pick([None, 0, *range(5, 99, 7)]),
+        )
         for _ in range(count)
     ]
-    frauds = [(int(pd.Timestamp(pick(times)).timestamp() * 1000), pick(shops), pick([True, False, None])) for _ in range(count // 2)]
+    frauds = [
+        (int(pd.Timestamp(pick(times)).timestamp() * 1000), pick(shops), pick([True, False, None]))
+        for _ in range(count // 2)
+    ]
     holders = [(pick(times), pick(cards), pick(["eu", "us", None]), pick("cud")) for _ in range(count // 5)]
 
     def frame(values: list[tuple], types: dict[str, str]) -> pd.DataFrame:
@@ -54,14 +66,20 @@ def rows(count: int = 300, seed: int = 0) -> dict[str, pd.DataFrame]:
 
     time, text = "datetime64[us]", "object"
     return {
-        "payments": frame(paid + paid[:5], {"at": time, "card": "Int64", "to card": "Int64", "shop": text, "site": text, "amount": "float"}),
+        "payments": frame(
+            paid + paid[:5],
+            {"at": time, "card": "Int64", "to card": "Int64", "shop": text, "site": text, "amount": "float"},
+        ),
         "fraud labels": frame(frauds, {"at_ms": "int64", "store": text, "is_fraud": "boolean"}),
         "holders": frame(holders, {"at": time, "card": "Int64", "home": text, "op": text}),
     }
 
 
 def records(frame: pd.DataFrame) -> list[dict]:
-    return [{name: None if pd.isna(it) else it for name, it in row.items()} for row in frame.astype(object).to_dict("records")]
+    return [
+        {name: None if pd.isna(it) else it for name, it in row.items()}
+        for row in frame.astype(object).to_dict("records")
+    ]
 
 
 def _one(e: dict, before: list[dict], itself: list[dict], frauds: list[dict], holders: list[dict]) -> dict:
@@ -87,7 +105,9 @@ def _one(e: dict, before: list[dict], itself: list[dict], frauds: list[dict], ho
             "home": holder[0]["home"] if holder and holder[0]["op"] != "d" else None,
         }
         if e["site"]:
-            found["site max"] = max((2 * it for it in amounts([it for it in own if it["site"] == e["site"]], 3)), default=-1)
+            found["site max"] = max(
+                (2 * it for it in amounts([it for it in own if it["site"] == e["site"]], 3)), default=-1
+            )
     if e["to card"] is not None:
         found["receiver spent"] = sum(amounts([it for it in seen if it["card"] == e["to card"]], 6))
     if e["shop"]:
@@ -97,7 +117,9 @@ def _one(e: dict, before: list[dict], itself: list[dict], frauds: list[dict], ho
     return found | {"is abroad": float(found.get("home") != e["site"]), "ratio": ratio, "hour": t.hour}
 
 
-def expected(history: dict[str, pd.DataFrame], labels: pd.DataFrame | None = None, *, sees_ties: bool = True) -> pd.DataFrame:
+def expected(
+    history: dict[str, pd.DataFrame], labels: pd.DataFrame | None = None, *, sees_ties: bool = True
+) -> pd.DataFrame:
     frauds = history["fraud labels"].assign(at=lambda it: pd.to_datetime(it["at_ms"], unit="ms"))
     paid, *others = (it.sort_values("at", kind="stable") for it in (history["payments"], frauds, history["holders"]))
     asking, events, others = paid if labels is None else labels, records(paid), [records(it) for it in others]

@@ -63,7 +63,10 @@ def test_ties_and_edges_are_those_of_pandas() -> None:
     for closed in ("right", "both"):
         for statistic in ("count", "sum", "mean", "var", "std", "min", "max"):
             f[name := f"{statistic} {closed}"] = getattr(card.rolling("3h", closed=closed), statistic)("amount")
-            each = (getattr(it.rolling("3h", on="at", closed=closed)["amount"], statistic)() for _, it in frame.groupby("card"))
+            each = (
+                getattr(it.rolling("3h", on="at", closed=closed)["amount"], statistic)()
+                for _, it in frame.groupby("card")
+            )
             wanted[name] = pd.concat(each)[frame.index]
     got = f.training_set(frame).to_pandas()
     pd.testing.assert_frame_equal(got[f.names], pd.DataFrame(wanted), atol=1e-6, check_index_type=False)
@@ -134,7 +137,11 @@ def test_times_that_would_leak_are_refused_or_warned_of() -> None:
     in_seconds = three(at_ms=SECONDS)
     with pytest.raises(rf.InvalidError, match="different scales"):
         spending("at_ms").training_set(in_seconds, three(at_ms=SECONDS * 1000))
-    assert column(spending("at_ms").training_set(rf.Input(in_seconds, units={"at_ms": "s"}), three(at_ms=TIMES))) == [1, 3, 6]
+    assert column(spending("at_ms").training_set(rf.Input(in_seconds, units={"at_ms": "s"}), three(at_ms=TIMES))) == [
+        1,
+        3,
+        6,
+    ]
     with pytest.warns(UserWarning, match="'paid' have a time zone, and those of the labels have none"):
         spending().training_set(three(at=pd.Series(TIMES).dt.tz_localize("UTC")), three())
 
@@ -147,8 +154,13 @@ def test_a_function_sees_a_time_in_its_own_zone_and_a_table_keeps_its_types() ->
         f[name] = users.latest(name, max_age="45m")
     f["hours"] = lambda at, since: 100 * at.hour + since.hour
     row = {"at": berlin[:1], "card": 7, "since": berlin[2], "born": date(1960, 1, 2), "id": 2**62 + 1, "is_new": False}
-    got = f.training_set({"paid": three(at=berlin), users: pd.DataFrame(row)}).to_arrow().select(f.names[1:]).to_pylist()
-    assert got[1] == {it: row[it] for it in f.names[1:5]} | {"hours": 102} and str(got[1]["since"].tzinfo) == "Europe/Berlin"
+    got = (
+        f.training_set({"paid": three(at=berlin), users: pd.DataFrame(row)}).to_arrow().select(f.names[1:]).to_pylist()
+    )
+    assert (
+        got[1] == {it: row[it] for it in f.names[1:5]} | {"hours": 102}
+        and str(got[1]["since"].tzinfo) == "Europe/Berlin"
+    )
     assert math.isnan(got[2].pop("hours")) and set(got[2].values()) == {None}
 
 
@@ -193,9 +205,26 @@ def test_a_derived_feature_is_missing_if_it_raises_and_reported_beyond_a_limit()
 
 
 def test_names_and_texts_stay_text() -> None:
-    odd = ["a'\"\\\n{x}", "class", "datetime", "nan", "rf", "self", "_NAN", "é", "a b", "a_b", "A_B", "key", "1", "x" * 99]
+    odd = [
+        "a'\"\\\n{x}",
+        "class",
+        "datetime",
+        "nan",
+        "rf",
+        "self",
+        "_NAN",
+        "é",
+        "a b",
+        "a_b",
+        "A_B",
+        "key",
+        "1",
+        "x" * 99,
+    ]
     f = rf.Features("odd")
-    stream = f.stream("'''\nraise SystemExit", time="float", schema=dict.fromkeys(odd, int) | {"Entry": rf.Bounded[str, 16]})
+    stream = f.stream(
+        "'''\nraise SystemExit", time="float", schema=dict.fromkeys(odd, int) | {"Entry": rf.Bounded[str, 16]}
+    )
     for name in odd:
         f[f"{name}\n'"] = stream.groupby(odd[0]).latest(name, where={"Entry": odd[0]}, default=-1)
     f["max"] = lambda row: row["a'\"\\\n{x}"] + row.datetime + row["a b"] + row.a_b
@@ -225,7 +254,11 @@ def test_all_forms_of_tables_and_files_give_one_result(tmp_path: Path) -> None:
     forms += [rf.Input(frame.rename(columns={"amount": "sum of money"}), columns={"amount": "sum of money"})]
     for form in forms:
         got = spending(key=str).training_set(form)
-        assert (column(got), column(got, "card"), column(got, "note")) == ([1, 2, 5], ["007", "7", "007"], ["a", "b", None]), form
+        assert (column(got), column(got, "card"), column(got, "note")) == (
+            [1, 2, 5],
+            ["007", "7", "007"],
+            ["a", "b", None],
+        ), form
     assert spending(key=str).training_set(tmp_path / "a.csv").to_pandas()["amount"].tolist() == [1, 2, 4]
 
 
@@ -237,7 +270,9 @@ def test_no_rows_give_no_rows_or_empty_windows() -> None:
 
 def test_labels_beyond_the_memory_come_back_in_their_order(tmp_path: Path) -> None:
     order = np.random.default_rng(0).permutation(140_000)
-    parquet.write_table(pa.table({"at_ms": order, "card": order % 1000, "amount": order * 1.0}), tmp_path / "in.parquet")
+    parquet.write_table(
+        pa.table({"at_ms": order, "card": order % 1000, "amount": order * 1.0}), tmp_path / "in.parquet"
+    )
     f = spending("at_ms")
     del f["sum"]
     f["previous"] = f.answered.groupby("card").latest("amount", default=-1)

@@ -45,12 +45,16 @@ def sales(count: int) -> pd.DataFrame:
     """In order, seven at each time, and few enough of each key for exact windows."""
     ids, keys = np.arange(count), 3 + count // 60
     shops = [f"shop {it % (keys + 2)}" for it in ids]
-    return pd.DataFrame({"at_ms": 10**12 + ids // 7 * 1000, "id": ids, "card": ids % keys, "shop": shops, "amount": ids % 9 + 1.0})
+    return pd.DataFrame(
+        {"at_ms": 10**12 + ids // 7 * 1000, "id": ids, "card": ids % keys, "shop": shops, "amount": ids % 9 + 1.0}
+    )
 
 
 def fitted(train: pd.DataFrame, names: list[str]) -> xgboost.XGBClassifier:
     x = train[names].astype({it: "category" for it in names if not pd.api.types.is_numeric_dtype(train[it])})
-    model = xgboost.XGBClassifier(n_estimators=5, max_depth=3, enable_categorical=True).fit(x, np.arange(len(x)) % 3 == 0)
+    model = xgboost.XGBClassifier(n_estimators=5, max_depth=3, enable_categorical=True).fit(
+        x, np.arange(len(x)) % 3 == 0
+    )
     train["score"] = model.predict_proba(x)[:, 1]
     return model
 
@@ -58,7 +62,10 @@ def fitted(train: pd.DataFrame, names: list[str]) -> xgboost.XGBClassifier:
 def test_a_warmed_deployment_serves_and_logs_the_training_set(cluster: rf.Connection) -> None:
     f, history = shop("shop"), rows(160)
     train = f.training_set(history, details=True).to_pandas()
-    f.set_model(fitted(train, ["amount", "home", "shop", "std before", "ratio", "card"]), categories={"shop": sorted(set(train["shop"].dropna()))})
+    f.set_model(
+        fitted(train, ["amount", "home", "shop", "std before", "ratio", "card"]),
+        categories={"shop": sorted(set(train["shop"].dropna()))},
+    )
     live, answers = f.deploy(cluster, history, until=CUT - 5 * HOUR, log=True, shards=2), []
     for time in sorted(set(pd.concat(map(times, history.values()))))[30:]:
         for name in ("holders", "fraud labels"):
@@ -121,7 +128,9 @@ def test_200_features_and_their_model_are_served_to_python(cluster: rf.Connectio
     train = f.training_set(events).to_pandas()
     f.set_model(fitted(train, f.names))
     live = f.deploy(cluster, events[:20], log=True, shards=2)
-    served = pd.concat([live.ask_table(events[20:-1]).to_pandas(), pd.DataFrame([live.ask(records(events)[-1])], events.index[-1:])])
+    served = pd.concat(
+        [live.ask_table(events[20:-1]).to_pandas(), pd.DataFrame([live.ask(records(events)[-1])], events.index[-1:])]
+    )
     assert_same(served, train[f.names][20:])
     np.testing.assert_allclose(served["score"], train["score"][20:], rtol=1e-5)
     assert_same(live.log().to_pandas().set_axis(served.index), served)
@@ -136,7 +145,10 @@ def test_features_and_a_model_change_under_load(cluster: rf.Connection) -> None:
     old, events = cards("changing"), sales(6000).assign(tip=lambda it: it["id"] % 4 * 0.5)
     new = rf.Features("changing")
     paid = new.stream("paid", time="at_ms", schema=events[["tip", "shop", "amount", "card", "id"]])
-    new["spent"], new["sales"] = paid.groupby("card").rolling("1d").sum("amount"), paid.groupby("shop").rolling("1d").count("amount")
+    new["spent"], new["sales"] = (
+        paid.groupby("card").rolling("1d").sum("amount"),
+        paid.groupby("shop").rolling("1d").count("amount"),
+    )
     new["most"] = paid.groupby("card").rolling("2m", where=lambda amount: amount < 9).sum("amount")
     new["last"] = paid.groupby("shop").latest("id")
     new["is more"] = lambda row: row.most > row.spent / 9
@@ -233,13 +245,18 @@ def test_a_changed_function_is_a_new_feature_and_a_repeat_changes_nothing(cluste
 def test_one_post_gives_all_features_and_the_score(cluster: rf.Connection, tmp_path: Path) -> None:
     f, address = rf.Features("web"), f"127.0.0.1:{free_port()}"
     paid = f.stream("paid", time="at", schema={"card": int, "shop name": str, "amount": float})
-    f["spent"], f["shop mean"] = paid.groupby("card").rolling("1h").sum("amount"), paid.groupby("shop name").rolling("1h").mean("amount")
+    f["spent"], f["shop mean"] = (
+        paid.groupby("card").rolling("1h").sum("amount"),
+        paid.groupby("shop name").rolling("1h").mean("amount"),
+    )
     history = pd.DataFrame({"at": START, "card": 7, "shop name": "a", "amount": [1.0, 2.0]})
     f.set_model(fitted(f.training_set(history).to_pandas(), ["spent"]))
     live, opener = f.deploy(cluster, history, shards=2), urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
     def post(path: str, event: dict | None) -> dict:
-        request = urllib.request.Request(f"http://{address}{path}", event and json.dumps(event).encode(), {"Content-Type": "application/json"})
+        request = urllib.request.Request(
+            f"http://{address}{path}", event and json.dumps(event).encode(), {"Content-Type": "application/json"}
+        )
         with opener.open(request, timeout=120) as response:
             return json.load(response) if event else response.status
 
@@ -249,7 +266,11 @@ def test_one_post_gives_all_features_and_the_score(cluster: rf.Connection, tmp_p
         assert post(live.route(), event)["fields"] == {"spent": 9, "shop_mean": 3, "score": 0.5}
         with pytest.raises(urllib.error.HTTPError):
             post(live.route(), event | {"at": datetime(2200, 1, 1).isoformat()})
-        assert post(live.route(), event | {"shop_name": None})["fields"] == {"spent": 15, "shop_mean": "NaN", "score": 0.5}
+        assert post(live.route(), event | {"shop_name": None})["fields"] == {
+            "spent": 15,
+            "shop_mean": "NaN",
+            "score": 0.5,
+        }
     live.delete()
 
 
@@ -262,7 +283,11 @@ def test_a_producer_counts_each_event_once_under_every_key_through_kills() -> No
         def send(end: int, victim: str) -> None:
             with ThreadPoolExecutor(1) as pool:
                 sending = pool.submit(other.send, "paid", events[:end], producer="sales")
-                until(lambda: live.get({"card": 1, "shop": "a"}, time=2 * 10**12 - 1) and sending.running() or sending.done())
+                until(
+                    lambda: (
+                        live.get({"card": 1, "shop": "a"}, time=2 * 10**12 - 1) and sending.running() or sending.done()
+                    )
+                )
                 local.kill(victim)
                 sending.result()
 
@@ -280,15 +305,31 @@ def test_kafka_to_kafka_answers_each_event_once_through_kills(tmp_path: Path) ->
     f, events = cards("piped"), sales(3000)
     events.loc[::50, "card"] = None
     train = f.training_set(events).to_pandas()
-    with apache_kafka(tmp_path) as address, rf.LocalCluster(nodes=2, workers=1, devices="cpu", binary=BINARY, lease_ms=8000) as local:
-        live = f.deploy(local.connect(timeout=180), events, until=events["at_ms"][700], shards=4, recovery={"interval_ms": 500})
+    with (
+        apache_kafka(tmp_path) as address,
+        rf.LocalCluster(nodes=2, workers=1, devices="cpu", binary=BINARY, lease_ms=8000) as local,
+    ):
+        live = f.deploy(
+            local.connect(timeout=180), events, until=events["at_ms"][700], shards=4, recovery={"interval_ms": 500}
+        )
         producer = confluent_kafka.Producer({"bootstrap.servers": address})
         for topic in ("paid", "paid.dead", "scores"):
             until(lambda topic=topic: not producer.list_topics(topic, 60).topics[topic].error)
-        manifests = live.connectors({"brokers": [address], "protocol": "plaintext"}, sources={"paid": "paid"}, answers="scores")
+        manifests = live.connectors(
+            {"brokers": [address], "protocol": "plaintext"}, sources={"paid": "paid"}, answers="scores"
+        )
         (tmp_path / "connectors.yaml").write_text(manifests)
-        command = [BINARY, f"--config={local.config}", "connector", "run", "-f", os.fspath(tmp_path / "connectors.yaml")]
-        consumer = confluent_kafka.Consumer({"bootstrap.servers": address, "group.id": "test", "isolation.level": "read_committed"})
+        command = [
+            BINARY,
+            f"--config={local.config}",
+            "connector",
+            "run",
+            "-f",
+            os.fspath(tmp_path / "connectors.yaml"),
+        ]
+        consumer = confluent_kafka.Consumer(
+            {"bootstrap.servers": address, "group.id": "test", "isolation.level": "read_committed"}
+        )
         consumer.assign([confluent_kafka.TopicPartition("scores", it, 0) for it in range(4)])
         answers: list[dict] = []
 

@@ -35,13 +35,17 @@ def _score(module: Module, scoring: Scoring, values: Mapping[str, str], kinds: M
 
 def _publish(module: Module, topic: str, stem: str, values: Mapping[tuple[str, str], str]) -> list[str]:
     layout, lines = pages.paged(dict(values.keys())), []
-    for number, (name, page) in enumerate(zip(pages.write(module, stem, layout), pages.made(stem, layout, values), strict=True)):
+    for number, (name, page) in enumerate(
+        zip(pages.write(module, stem, layout), pages.made(stem, layout, values), strict=True)
+    ):
         module.statement(f"_{stem.upper()}{number} = rf.Topic({topic!a}, {name})")
         lines.append(f"ctx.publish(_{stem.upper()}{number}, {page})")
     return lines
 
 
-def write_actor(module: Module, plan: Plan, features: Mapping[str, Feature], retiring: list[Part], replies: list[pages.Pages]) -> str:
+def write_actor(
+    module: Module, plan: Plan, features: Mapping[str, Feature], retiring: list[Part], replies: list[pages.Pages]
+) -> str:
     """It takes the messages of the `retiring` parts too, and can give each of the `replies`. Returns the name of the class."""
     schema, places, parts = plan.streams[plan.answered], plan.places(), plan.parts + retiring
     kinds = {name: schema.columns[name] for name in schema.used}
@@ -81,7 +85,9 @@ def write_actor(module: Module, plan: Plan, features: Mapping[str, Feature], ret
         answer = [f"ctx.reply_to(self.opened.asker, {first})", *["self.is_done = True"] * bool(later)]
         finish += when(f"{mode} != steps.TELL and {is_wanted}", answer)
         for at, page in enumerate(later, 1):
-            turn += when(f"m.page == {at} and {is_wanted}", [f"ctx.reply({page})", *["ctx.stop()"] * (at == len(later))])
+            turn += when(
+                f"m.page == {at} and {is_wanted}", [f"ctx.reply({page})", *["ctx.stop()"] * (at == len(later))]
+            )
     # An actor stays until its last page has been fetched.
     finish += when("not self.is_done", ["ctx.stop()"])
 

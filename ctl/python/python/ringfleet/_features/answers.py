@@ -90,7 +90,11 @@ def served(cluster: Connection, plan: Plan, topic: str) -> Any:
             if f"_part{part.number}_rows" in columns and name in found:
                 found |= details_of(name, at, *(columns[f"_part{part.number}_{it}"] for it in DETAILS))
         tables.append(pyarrow.table(found))
-    return stacked(tables).sort_by("_sequence") if tables else pyarrow.table({"_sequence": pyarrow.array([], pyarrow.int64())})
+    return (
+        stacked(tables).sort_by("_sequence")
+        if tables
+        else pyarrow.table({"_sequence": pyarrow.array([], pyarrow.int64())})
+    )
 
 
 def cause_of(fault: str, code: int | None, file: str | None, line: int | None) -> str:
@@ -107,9 +111,17 @@ def skipped(cluster: Connection, plan: Plan) -> Any:
         relayed = re.fullmatch(r"Relayed(\d+)", message)
         stream = list(plan.streams)[int(relayed[1])] if relayed else streams.get(message, message)
         prefix, columns = "message.event." if relayed else "message.", columns_of(table)
-        event = {name.removeprefix(prefix): it for name, it in columns.items() if name.startswith(prefix) and MODE not in name}
+        event = {
+            name.removeprefix(prefix): it
+            for name, it in columns.items()
+            if name.startswith(prefix) and MODE not in name
+        }
         faults = zip(*(columns[it].to_pylist() for it in ("fault", "code", "file", "line")), strict=True)
-        own = {"_offset": columns["_offset"], "_stream": [stream] * len(table), "_cause": [cause_of(*it) for it in faults]}
+        own = {
+            "_offset": columns["_offset"],
+            "_stream": [stream] * len(table),
+            "_cause": [cause_of(*it) for it in faults],
+        }
         tables.append(pyarrow.table(own | named(event, plan.streams[stream].fields if stream in plan.streams else {})))
     if not tables:
         return pyarrow.table(dict.fromkeys(("_stream", "_cause"), pyarrow.array([], pyarrow.string())))
@@ -121,11 +133,19 @@ def unanswered(actors: Any, plan: Plan) -> Any:
     import pyarrow
 
     schema, columns = plan.streams[plan.answered], columns_of(actors.sort_by("key"))
-    event = named({name.removeprefix("opened.event."): it for name, it in columns.items() if name.startswith("opened.event.")}, schema.fields)
+    event = named(
+        {name.removeprefix("opened.event."): it for name, it in columns.items() if name.startswith("opened.event.")},
+        schema.fields,
+    )
     missing: list[list[str]] = [[] for _ in range(len(actors))]
     for part in (it for it in plan.parts if not it.is_pending):
-        rows = zip(columns[f"part{part.number}.rows"].to_pylist(), *(event[it].to_pylist() for it in part.on), strict=True)
+        rows = zip(
+            columns[f"part{part.number}.rows"].to_pylist(), *(event[it].to_pylist() for it in part.on), strict=True
+        )
         for sets, (count, *key) in zip(missing, rows, strict=True):
             sets += [plan.set_of(part)] if count < 0 and all(it not in (None, "") for it in key) else []
-    own = {"_sequence": columns["key"].cast(pyarrow.int64()), "_missing": pyarrow.array(missing, pyarrow.list_(pyarrow.string()))}
+    own = {
+        "_sequence": columns["key"].cast(pyarrow.int64()),
+        "_missing": pyarrow.array(missing, pyarrow.list_(pyarrow.string())),
+    }
     return pyarrow.table(own | event)

@@ -16,7 +16,14 @@ from .._types import Table
 
 BATCH_ROWS = 1 << 16
 _TEXT_BLOCK_BYTES = 4 << 20
-_FORMATS = {".parquet": "parquet", ".pq": "parquet", ".csv": "csv", ".tsv": "tsv", ".jsonl": "jsonl", ".ndjson": "jsonl"}
+_FORMATS = {
+    ".parquet": "parquet",
+    ".pq": "parquet",
+    ".csv": "csv",
+    ".tsv": "tsv",
+    ".jsonl": "jsonl",
+    ".ndjson": "jsonl",
+}
 
 
 def _files(path: Path) -> Iterator[tuple[Path, dict[str, object]]]:
@@ -35,7 +42,12 @@ def _files(path: Path) -> Iterator[tuple[Path, dict[str, object]]]:
     # `part.2` comes before `part.10`.
     names = [str(it) for it in sorted(files, key=lambda it: [(len(name), name) for name in it.parts])]
     parts = dataset.HivePartitioning.discover()
-    found = dataset.dataset(names, format="parquet" if _format(files[0]) == "parquet" else "csv", partitioning=parts, partition_base_dir=str(path))
+    found = dataset.dataset(
+        names,
+        format="parquet" if _format(files[0]) == "parquet" else "csv",
+        partitioning=parts,
+        partition_base_dir=str(path),
+    )
     for fragment in found.get_fragments():
         yield Path(fragment.path), dataset.get_partition_keys(fragment.partition_expression)
 
@@ -137,7 +149,9 @@ class Spool:
         if batch.schema != self.schema:
             try:
                 table = pyarrow.table(batch).select(self.schema.names)
-                batch = pyarrow.RecordBatch.from_arrays([it.combine_chunks() for it in table.cast(self.schema)], schema=self.schema)
+                batch = pyarrow.RecordBatch.from_arrays(
+                    [it.combine_chunks() for it in table.cast(self.schema)], schema=self.schema
+                )
             except (KeyError, pyarrow.ArrowException) as error:
                 raise InvalidError(f"the files differ in their columns: {error}") from None
         self._held.append(batch)

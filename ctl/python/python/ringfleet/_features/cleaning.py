@@ -19,7 +19,9 @@ from .columns import NANOS, Schema, capacity
 
 OnSkip: TypeAlias = Callable[[dict[str, Any]], object] | None
 _MISSING = ("", "na", "n/a", "nan", "nat", "null", "none")
-_BOOLS = dict.fromkeys(("true", "t", "yes", "y", "1", "1.0"), True) | dict.fromkeys(("false", "f", "no", "n", "0", "0.0"), False)
+_BOOLS = dict.fromkeys(("true", "t", "yes", "y", "1", "1.0"), True) | dict.fromkeys(
+    ("false", "f", "no", "n", "0", "0.0"), False
+)
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _NANOS_MAX = 2**63 - 1
 # A few rows say nothing about their source.
@@ -104,7 +106,9 @@ def _times(array: Any, name: str, bad: dict[int, str]) -> Any:
     if array.null_count == len(array) and not _is_text(array):
         return pyarrow.nulls(len(array), pyarrow.timestamp("ms"))
     if not _is_text(array):
-        raise InvalidError(f"the column {name!r} holds {array.type}, and no times; for numbers declare a unit, as in unit=\"s\"")
+        raise InvalidError(
+            f'the column {name!r} holds {array.type}, and no times; for numbers declare a unit, as in unit="s"'
+        )
     array = array.cast(pyarrow.string())
     for zone in (None, "UTC"):
         with suppress(pyarrow.ArrowInvalid):
@@ -150,7 +154,10 @@ def _unix_nanos(array: Any, name: str, unit: str | None, bad: dict[int, str]) ->
     import pyarrow
     from pyarrow import compute, types
 
-    has_zone, is_number = None, types.is_integer(array.type) or types.is_floating(array.type) or types.is_decimal(array.type)
+    has_zone, is_number = (
+        None,
+        types.is_integer(array.type) or types.is_floating(array.type) or types.is_decimal(array.type),
+    )
     if unit and _is_text(array):
         is_number = not compute.any(compute.match_substring_regex(array, r"^\s*\d{4}-\d\d-")).as_py()
     if unit and is_number:
@@ -261,7 +268,9 @@ class Source:
             bad: dict[int, str] = {}
             given = self._column(batch, time)
             nanos, has_zone = _unix_nanos(given, time, self._unit or self.schema.unit, bad)
-            columns = {it: _typed(self._column(batch, it), self.schema.columns[it], it, bad) for it in names if it != time}
+            columns = {
+                it: _typed(self._column(batch, it), self.schema.columns[it], it, bad) for it in names if it != time
+            }
             columns |= {time: self._time(given, nanos, bad)} if time in names else {}
             rows = Rows(first_row, batch, columns, nanos, has_zone, {})
             rows.drop(bad)

@@ -122,7 +122,9 @@ class Module:
 
     def text(self) -> str:
         codes = ((name, it.function.__code__) for it, name in self._functions.items())
-        notes = [f"# {name} is the definition's {code.co_name!a}, from line {code.co_firstlineno}." for name, code in codes]
+        notes = [
+            f"# {name} is the definition's {code.co_name!a}, from line {code.co_firstlineno}." for name, code in codes
+        ]
         return "\n\n\n".join(["\n".join(self._constants + notes), *self._classes]) + "\n"
 
     def run(self) -> dict[str, Any]:

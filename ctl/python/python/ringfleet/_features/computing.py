@@ -51,12 +51,16 @@ class _Stage:
         module.add('actor("functions")', "Functions", lines)
         self._package = build(module.run()["Functions"])
 
-    def _backfill(self, history: dict[str, Any], message: str, labels: Any, listed: int | None) -> tuple[Any, list[Any]]:
+    def _backfill(
+        self, history: dict[str, Any], message: str, labels: Any, listed: int | None
+    ) -> tuple[Any, list[Any]]:
         readings = [Reading(name, rows, "key", {}) for name, rows in (*history.items(), (message, labels))]
         *events, asks = ((it, it.source(None)) for it in readings)
         with metered(False) as meter:
             settings = _history.settings("auto", "at_ms", None, 1024)
-            results, _, _, skipped = _native.backfill((self._package, _keys.NUMBERS), events, asks, [], settings, meter, listed).wait()
+            results, _, _, skipped = _native.backfill(
+                (self._package, _keys.NUMBERS), events, asks, [], settings, meter, listed
+            ).wait()
         return results, skipped
 
     def run(self, columns: dict[str, Any], rows: int) -> tuple[dict[str, Any], dict[int, str]]:

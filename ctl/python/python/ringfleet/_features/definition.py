@@ -42,7 +42,9 @@ class Definition:
         """The answered stream."""
         name = self.answered or next((name for name, it in self.streams.items() if not it._key), None)
         if name is None:
-            raise InvalidError("there is no stream whose events get features; declare one with `stream`, if need be with only the time and the keys")
+            raise InvalidError(
+                "there is no stream whose events get features; declare one with `stream`, if need be with only the time and the keys"
+            )
         return self.streams[name]
 
     def kinds_before(self, name: str | None) -> dict[str, str]:
@@ -67,12 +69,16 @@ class Definition:
 
     def _check(self) -> None:
         if not self.features:
-            raise InvalidError("there is no feature; add one, as in `features[name] = stream.groupby(key).rolling('1d').count()`")
+            raise InvalidError(
+                "there is no feature; add one, as in `features[name] = stream.groupby(key).rolling('1d').count()`"
+            )
         asking = self.asking._schema
         scores = self.model.scoring.scores if self.model else []
         for name in (*self.features, *scores):
             if name in asking.columns or (name in self.features and name in scores):
-                raise InvalidError(f"{name!r} names two things among the columns of {asking.name!r}, the features and the score; rename one")
+                raise InvalidError(
+                    f"{name!r} names two things among the columns of {asking.name!r}, the features and the score; rename one"
+                )
         for name, it in self.features.items():
             self.reads(name)
             if it.stream is not None:
@@ -83,7 +89,9 @@ class Definition:
                         "add it to its schema, or name its column with groupby(..., on=column)"
                     )
                 if check_key(asking, it.on) != check_key(self.streams[it.stream]._schema, it.by):
-                    raise InvalidError(f"the key {it.by} of {it.stream!r} and {it.on} of {asking.name!r} differ in their types")
+                    raise InvalidError(
+                        f"the key {it.by} of {it.stream!r} and {it.on} of {asking.name!r} differ in their types"
+                    )
         for name in self.model.scoring.features if self.model else ():
             if name not in self.kinds_before(None):
                 raise InvalidError(f"the model reads {name!r}, which is no feature any more; set another model")
@@ -102,7 +110,9 @@ class Definition:
     def reply(self, plan: Plan) -> pages.Pages:
         return pages.reply_of(self._outputs(plan))
 
-    def module(self, plan: Plan, new: Sequence[Part], retiring: Sequence[Part] = (), former: pages.Pages | None = None) -> Module:
+    def module(
+        self, plan: Plan, new: Sequence[Part], retiring: Sequence[Part] = (), former: pages.Pages | None = None
+    ) -> Module:
         """The classes `Entry` and `Gather`, and `Part1` and so on for the new parts. They also know a `former` reply."""
         schema, reply = plan.streams[plan.answered], self.reply(plan)
         event = {schema.fields[it]: schema.columns[it] for it in schema.used}
@@ -147,7 +157,9 @@ class Definition:
         names, known = [], list(kinds)
         for column in inputs.columns:
             if len(found := positions_of(known, column)) != 1:
-                raise InvalidError(f"the model reads {column!r}, which names {len(found) or 'no'} features or columns of {self.asking.name!r}")
+                raise InvalidError(
+                    f"the model reads {column!r}, which names {len(found) or 'no'} features or columns of {self.asking.name!r}"
+                )
             names.append(known[found[0]])
         imported, categories = import_options(model, file, {**options, "features": names}), {}
         # A sample may have told categories that the file lacks.
@@ -163,7 +175,9 @@ class Definition:
         version = hashlib.sha256(file + imported.encode() + ascii(categories).encode()).hexdigest()[:8]
         name = checked_name("the score", name)
         scores = [name] if inputs.outputs == 1 else [f"{name}_{at}" for at in range(inputs.outputs)]
-        self.model = Model(Scoring(f"{self.name}.model-{version}", names, categories, scores), file, imported, default_note(model))
+        self.model = Model(
+            Scoring(f"{self.name}.model-{version}", names, categories, scores), file, imported, default_note(model)
+        )
 
 
 def stream_name(stream: object) -> str:

@@ -56,7 +56,11 @@ def unfinished(cluster: Connection, plan: Plan) -> Any:
 def _remove_unused(cluster: Connection, name: str, plan: Plan | None) -> None:
     """The parts and models that the plan does not have. Without one, everything."""
     used = {name, plan.answer_set, *map(plan.set_of, plan.parts)} if plan else set()
-    sets = [it for it, kind in set_types(cluster).items() if it == kind and re.fullmatch(rf"{name}(\.part\d+|\.answer)?", it)]
+    sets = [
+        it
+        for it, kind in set_types(cluster).items()
+        if it == kind and re.fullmatch(rf"{name}(\.part\d+|\.answer)?", it)
+    ]
     # Senders go before their receivers.
     for it in sorted(set(sets) - used, key=lambda it: (it != name, it.endswith(".answer"))):
         cluster._native.undeploy(it).wait()
@@ -90,10 +94,16 @@ def _put_model(cluster: Connection, name: str, model: Model) -> None:
     module, zeros = Module(), [0.0] * len(model.scoring.features)
     write_model(module, model.scoring)
     module.add("message", "Declare", [])
-    module.add(f"actor({name + '.model'!a})", "Declaring", method("on_declare(self, m: Declare, ctx: rf.Ctx)", [f"ctx.scores(_MODEL, {zeros})"]))
+    module.add(
+        f"actor({name + '.model'!a})",
+        "Declaring",
+        method("on_declare(self, m: Declare, ctx: rf.Ctx)", [f"ctx.scores(_MODEL, {zeros})"]),
+    )
     cluster._native.undeploy(f"{name}.model").wait()
     cluster._native.deploy(f"{name}.model", build(module.run()["Declaring"]), "", "{}", None).wait()
-    cautions = cluster._native.put_table(model.scoring.table, model.file, model.note, None, None, model.options).wait()[1]
+    cautions = cluster._native.put_table(model.scoring.table, model.file, model.note, None, None, model.options).wait()[
+        1
+    ]
     for caution in cautions:
         warnings.warn(caution, stacklevel=5)
 
@@ -124,7 +134,9 @@ def _check_compiles(classes: Mapping[str, Any], new: Sequence[Part]) -> None:
             build(classes[name])
         except CompileError as error:
             if name == "Gather" and str(error).startswith("the state has"):
-                raise InvalidError("one event's features take over 4,096 bytes; split them among several `Features`") from None
+                raise InvalidError(
+                    "one event's features take over 4,096 bytes; split them among several `Features`"
+                ) from None
             raise
 
 
@@ -139,7 +151,9 @@ def _deploy_gather(cluster: Connection, plan: Plan, classes: Mapping[str, Any]) 
 
 def _deploy_entry(cluster: Connection, plan: Plan, classes: Mapping[str, Any]) -> None:
     # One shard keeps the order of a source whose events have different keys.
-    cluster.deploy(classes["Entry"], on_failure="skip", shards=1, **_CONSENT, **_settings(plan, "placement", "recovery"))
+    cluster.deploy(
+        classes["Entry"], on_failure="skip", shards=1, **_CONSENT, **_settings(plan, "placement", "recovery")
+    )
 
 
 def _switch_reply(cluster: Connection, definition: Definition, plan: Plan) -> None:
@@ -177,7 +191,9 @@ def warm(cluster: Connection, definition: Definition, history: History) -> None:
     _remove_unused(cluster, plan.name, plan)
 
 
-def _planned(cluster: Connection, definition: Definition, old: Plan | None, log: bool | None, settings: Mapping[str, Any]) -> tuple[Plan, list[Part]]:
+def _planned(
+    cluster: Connection, definition: Definition, old: Plan | None, log: bool | None, settings: Mapping[str, Any]
+) -> tuple[Plan, list[Part]]:
     """With the new parts."""
     plan = definition.plan(old)
     plan.logs, plan.settings = plan.logs if log is None else log, {"shards": _SHARDS, **plan.settings, **settings}
@@ -189,7 +205,14 @@ def _planned(cluster: Connection, definition: Definition, old: Plan | None, log:
     return plan, new
 
 
-def deploy(cluster: Connection, definition: Definition, history: History | None, log: bool | None, reset: bool, settings: Mapping[str, Any]) -> None:
+def deploy(
+    cluster: Connection,
+    definition: Definition,
+    history: History | None,
+    log: bool | None,
+    reset: bool,
+    settings: Mapping[str, Any],
+) -> None:
     for name in settings.keys() - _SETTINGS:
         raise TypeError(f"unexpected keyword argument '{name}'")
     old = _existing(cluster, definition.name)

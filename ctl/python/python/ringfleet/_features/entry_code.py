@@ -93,10 +93,14 @@ class _Stream:
                 checks += [f"row{part.number} = {row_name(part)}(at_ms, 0)", *computed]
         lines = [f"at_ms = {_unix_ms(self.schema)}", *when("at_ms < 0", ["ctx.fail(steps.TOO_EARLY)"])]
         lines += [*when(f"e.{MODE} != steps.GET", checks), "asker = rf.ReplyTo()"]
-        lines += when(f"e.{MODE} != steps.TELL", ["asker = ctx.defer_reply()" if self.is_answered else "ctx.reply(Accepted())"])
+        lines += when(
+            f"e.{MODE} != steps.TELL", ["asker = ctx.defer_reply()" if self.is_answered else "ctx.reply(Accepted())"]
+        )
         lines += [f"ctx.tell({self.plan.name!a}, 0, Relayed{self.number}(asker, at_ms, e))"]
         lines += when("ctx.key() != 0", ["ctx.stop()"])
-        return method(f"on_event{self.number}(self, e: {message_names(self.plan)[self.schema.name]}, ctx: rf.Ctx)", lines)
+        return method(
+            f"on_event{self.number}(self, e: {message_names(self.plan)[self.schema.name]}, ctx: rf.Ctx)", lines
+        )
 
     def _tell(self, part: Part, columns: list[str], condition: str, mode: str, middle: list[str]) -> list[str]:
         (exists, key), row = _key(self.schema, columns), f"row{part.number}"
@@ -166,7 +170,9 @@ def write_actor(
         module.add("message", f"Relayed{writer.number}", ["asker: rf.ReplyTo", "at_ms: int", f"event: {event}"])
         lines += writer.check(check, max_ahead_ms) + writer.relay()
     # A status takes the way of the events, so that it follows those before it.
-    status = when("not m.is_relayed", [f"ctx.tell({plan.name!a}, 0, Status(m.stream, ctx.defer_reply(), True))", "return"])
+    status = when(
+        "not m.is_relayed", [f"ctx.tell({plan.name!a}, 0, Status(m.stream, ctx.defer_reply(), True))", "return"]
+    )
     status += ["self.begin_wave()"]
     for it in numbers:
         fields = ", ".join(f"self.clock{it}.{name}" for name in ("latest_ms", "ties", "cut_ms", "cut_ties"))
@@ -176,5 +182,7 @@ def write_actor(
     lines += method("on_plan_page(self, m: PlanPage, ctx: rf.Ctx)", [page])
     module.add("message", "Declare", [])
     declared = [f"ctx.reply({pages.made('Answer', it, {})[0]})" for it in replies]
-    lines += method("on_declare(self, m: Declare, ctx: rf.Ctx)", ["# It tells clients the fields of an answer.", *declared])
+    lines += method(
+        "on_declare(self, m: Declare, ctx: rf.Ctx)", ["# It tells clients the fields of an answer.", *declared]
+    )
     return module.add(f"actor({plan.name!a}, max_sends={min(2 + 2 * len(plan.parts), SENDS_MAX)})", "Entry", lines)

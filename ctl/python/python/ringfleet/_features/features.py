@@ -78,7 +78,9 @@ class Features:
 
     def __init__(self, name: str, *, max_ahead: Duration | None = "1d") -> None:
         if not isinstance(name, str) or not re.fullmatch(r"[a-z][a-z0-9_-]{0,31}", name):
-            raise InvalidError(f"the name of features is a lower-case letter and up to 31 more, digits, `-` or `_`, not {name!r}")
+            raise InvalidError(
+                f"the name of features is a lower-case letter and up to 31 more, digits, `-` or `_`, not {name!r}"
+            )
         self.name = name
         self._definition = Definition(name, None if max_ahead is None else milliseconds(max_ahead))
 
@@ -87,11 +89,22 @@ class Features:
 
     def _declare(self, stream: FeatureStream) -> FeatureStream:
         if stream.name in self._definition.streams:
-            raise InvalidError(f"there is a stream or table {stream.name!r} already; to change it, make a new `Features`")
+            raise InvalidError(
+                f"there is a stream or table {stream.name!r} already; to change it, make a new `Features`"
+            )
         self._definition.streams[stream.name] = stream
         return stream
 
-    def stream(self, name: str, *, time: str, schema: object, unit: Unit | None = None, check: Where | None = None, answered: bool = False) -> FeatureStream:
+    def stream(
+        self,
+        name: str,
+        *,
+        time: str,
+        schema: object,
+        unit: Unit | None = None,
+        check: Where | None = None,
+        answered: bool = False,
+    ) -> FeatureStream:
         """Declares a stream of events.
 
         Args:
@@ -113,11 +126,22 @@ class Features:
         """
         if answered and self._definition.answered:
             raise InvalidError(f"{self._definition.answered!r} is answered already; one `Features` answers one stream")
-        stream = self._declare(FeatureStream(Schema.declared(checked_name("a stream", name), time, schema, unit), check))
+        stream = self._declare(
+            FeatureStream(Schema.declared(checked_name("a stream", name), time, schema, unit), check)
+        )
         self._definition.answered = name if answered else self._definition.answered
         return stream
 
-    def table(self, name: str, *, key: str | Sequence[str], time: str, schema: object, unit: Unit | None = None, deleted: Where | None = None) -> FeatureStream:
+    def table(
+        self,
+        name: str,
+        *,
+        key: str | Sequence[str],
+        time: str,
+        schema: object,
+        unit: Unit | None = None,
+        deleted: Where | None = None,
+    ) -> FeatureStream:
         """Declares a table that changes. Each row replaces that of its key from its time on.
 
         Args:
@@ -144,12 +168,16 @@ class Features:
             >>> features.training_set({paid: payments, cards: changes}).to_pandas()["plan"].tolist()
             ['gold', 'none', 'none']
         """
-        return self._declare(FeatureStream(Schema.declared(checked_name("a table", name), time, schema, unit), None, key, deleted))
+        return self._declare(
+            FeatureStream(Schema.declared(checked_name("a table", name), time, schema, unit), None, key, deleted)
+        )
 
     def __setitem__(self, name: str, feature: Feature | Callable[..., object]) -> None:
         if not isinstance(feature, Feature):
             if not callable(feature):
-                raise InvalidError(f"{name!r} must be a function or a statistic, such as `.rolling('1d').count()`, not {feature!r}")
+                raise InvalidError(
+                    f"{name!r} must be a function or a statistic, such as `.rolling('1d').count()`, not {feature!r}"
+                )
             feature = Feature("derived", _function=Function(feature))
         elif feature.stream is not None:
             stream = self._definition.streams.get(feature.stream)
@@ -192,7 +220,14 @@ class Features:
         """
         return self._definition.reads(name)
 
-    def set_model(self, model: object, features: Sequence[str] | None = None, *, name: str = "score", **options: Unpack[ModelOptions]) -> None:
+    def set_model(
+        self,
+        model: object,
+        features: Sequence[str] | None = None,
+        *,
+        name: str = "score",
+        **options: Unpack[ModelOptions],
+    ) -> None:
         """Sets the model that scores each answer. `deploy` replaces it together with its list of features.
 
         Args:

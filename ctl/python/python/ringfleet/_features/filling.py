@@ -45,11 +45,15 @@ class History:
     accept_gap: bool = False
 
     @staticmethod
-    def of(definition: Definition, history: object, until: object, on_skip: OnSkip, accept_gap: bool = False) -> History:
+    def of(
+        definition: Definition, history: object, until: object, on_skip: OnSkip, accept_gap: bool = False
+    ) -> History:
         import pyarrow
 
         ends, rows = {}, definition.by_stream(history)
-        for stream, end in (until if isinstance(until, Mapping) else {} if until is None else dict.fromkeys(rows, until)).items():
+        for stream, end in (
+            until if isinstance(until, Mapping) else {} if until is None else dict.fromkeys(rows, until)
+        ).items():
             if (name := stream_name(stream)) not in rows:
                 raise InvalidError(f"`until` names {name!r}, for which the history has no rows")
             schema = definition.streams[name]._schema
@@ -62,7 +66,9 @@ class History:
     def check(self, parts: list[Part]) -> None:
         for part in parts:
             if part.stream not in self.rows and not self.accept_gap:
-                raise InvalidError(f"the history has no rows for {part.stream!r}; pass an empty table if there are none")
+                raise InvalidError(
+                    f"the history has no rows for {part.stream!r}; pass an empty table if there are none"
+                )
 
 
 def _times_ms(batch: Any) -> Any:
@@ -121,8 +127,12 @@ def fill(cluster: Connection, definition: Definition, plan: Plan, parts: list[Pa
         stream, own = definition.streams[name], [it for it in parts if it.stream == name]
         source = Source(history.rows[name], stream._schema)
         room = float("inf") if is_in_memory(source.data) else _MEMORY_MIB << 20
-        prepared[name] = rows = Prepared(source, definition.inputs(name).values(), stream._check, [column for it in own for column in it.by], room)
-        for _ in rows.read(history.on_skip, before_nanos=None if ahead_ms is None else time.time_ns() + ahead_ms * 10**6):
+        prepared[name] = rows = Prepared(
+            source, definition.inputs(name).values(), stream._check, [column for it in own for column in it.by], room
+        )
+        for _ in rows.read(
+            history.on_skip, before_nanos=None if ahead_ms is None else time.time_ns() + ahead_ms * 10**6
+        ):
             pass
         cut = _cut(cluster, plan, name) if own[0].is_pending else (0, 0)
         if cut[1] and _end(rows.rows) < cut and not history.accept_gap:

@@ -78,7 +78,9 @@ class _Contents:
             return self.of((value.__func__, value.__self__))
         if isinstance(value, type):
             own = {name: it for name, it in vars(value).items() if name == "__call__" or not name.startswith("_")}
-            return value.__name__, self.of({k: it for k, it in own.items() if isinstance(it, FunctionType | int | float)})
+            return value.__name__, self.of(
+                {k: it for k, it in own.items() if isinstance(it, FunctionType | int | float)}
+            )
         if hasattr(value, "tolist"):
             return self.of(value.tolist())
         return self.of((type(value), vars(value))) if getattr(value, "__dict__", None) else repr(value)

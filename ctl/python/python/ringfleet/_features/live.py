@@ -71,7 +71,9 @@ def _messages(rows: Rows, schema: Schema, mode: int) -> dict[str, Any]:
     import pyarrow
 
     own = {_KEY: numpy.zeros(len(rows.nanos), "uint64"), MODE: numpy.full(len(rows.nanos), mode, "uint8")}
-    return {name: pyarrow.array(it) for name, it in own.items()} | {schema.fields[name]: it for name, it in rows.columns.items()}
+    return {name: pyarrow.array(it) for name, it in own.items()} | {
+        schema.fields[name]: it for name, it in rows.columns.items()
+    }
 
 
 @final
@@ -117,7 +119,11 @@ class LiveFeatures:
 
     def _reload(self) -> Plan:
         plan = deployed_plan(self._cluster, self.name)
-        self._plan, self._messages, self._names = plan, message_names(plan), {it: name for name, it in plan.outputs().items()}
+        self._plan, self._messages, self._names = (
+            plan,
+            message_names(plan),
+            {it: name for name, it in plan.outputs().items()},
+        )
         return plan
 
     def _schema(self, stream: FeatureStream | str | None) -> Schema:
@@ -131,18 +137,26 @@ class LiveFeatures:
             raise InvalidError(f"an event is a dict of its columns, not {type(event).__name__}")
         for name in (it for it in required if it not in event):
             raise InvalidError(f"the event has no {name!r}; pass None for a null")
-        fields = {schema.fields[it]: _value(event[it], schema.columns[it], schema.unit) for it in schema.used if it in event}
+        fields = {
+            schema.fields[it]: _value(event[it], schema.columns[it], schema.unit) for it in schema.used if it in event
+        }
         try:
             reply = self._cluster.ask(self.name, 0, self._messages[schema.name], fields | {MODE: mode})
         except ActorError as error:
-            raise (InvalidError(f"the event is skipped: {cause}") if (cause := _why_bad(str(error))) else error) from None
+            raise (
+                InvalidError(f"the event is skipped: {cause}") if (cause := _why_bad(str(error))) else error
+            ) from None
         if not reply.message.startswith(("Answer", "Accepted")):
-            raise UnknownOutcomeError("the event is counted, but its answer is of a deployment that has come in between")
+            raise UnknownOutcomeError(
+                "the event is counted, but its answer is of a deployment that has come in between"
+            )
         found = dict(reply.fields)
         for page in range(1, found.pop("_pages", 0)):
             more = self._cluster.ask(self._plan.answer_set, found["_ticket"], "Page", {"page": page})
             if more.message != f"{reply.message.removesuffix('_0')}_{page}":
-                raise UnknownOutcomeError("the event is counted, but the features were replaced while its answer was read")
+                raise UnknownOutcomeError(
+                    "the event is counted, but the features were replaced while its answer was read"
+                )
             found |= more.fields
         found.pop("_ticket", None)
         names = self._names
@@ -194,9 +208,18 @@ class LiveFeatures:
 
         columns, failures = read(ask(self.name, self._messages[schema.name], batch))
         if "_pages" in columns:
-            tickets, is_answered = columns["_ticket"].drop_null(), columns["_ticket"].is_valid().to_numpy(zero_copy_only=False)
+            tickets, is_answered = (
+                columns["_ticket"].drop_null(),
+                columns["_ticket"].is_valid().to_numpy(zero_copy_only=False),
+            )
             for page in range(1, max(columns["_pages"].drop_null().to_pylist())):
-                more, lost = read(ask(self._plan.answer_set, "Page", pyarrow.table({_KEY: tickets, "page": numpy.full(len(tickets), page)})))
+                more, lost = read(
+                    ask(
+                        self._plan.answer_set,
+                        "Page",
+                        pyarrow.table({_KEY: tickets, "page": numpy.full(len(tickets), page)}),
+                    )
+                )
                 columns |= spread(more, is_answered)
                 failures |= {int(numpy.flatnonzero(is_answered)[at]): cause for at, cause in lost.items()}
         return columns, failures
@@ -227,7 +250,9 @@ class LiveFeatures:
                 columns, failures = self._ask_batch(batch.slice(start, step), schema)
                 for at, (error, cause) in sorted(failures.items()):
                     if not (why := _why_bad(cause)):
-                        raise getattr(_errors, error)(f"row {read.first_row + places[start + at]} got no answer: {cause}")
+                        raise getattr(_errors, error)(
+                            f"row {read.first_row + places[start + at]} got no answer: {cause}"
+                        )
                     read.bad[int(places[start + at])] = why
                 # A table without columns would have no rows.
                 parts.append(pyarrow.table(columns | {_KEY: batch[_KEY].slice(start, step)}))
@@ -286,7 +311,9 @@ class LiveFeatures:
                 skips.add(read.first_row, read.bad)
                 count += len(read.whole)
                 positions = first_position + read.first_row + numpy.flatnonzero(read.is_good)
-                yield batch_of(_messages(read, schema, TELL) | ({_POSITION: pyarrow.array(positions)} if producer else {}))
+                yield batch_of(
+                    _messages(read, schema, TELL) | ({_POSITION: pyarrow.array(positions)} if producer else {})
+                )
 
         if producer is None:
             sent = self._cluster.tell_table(self.name, message, reader_of(batches()), key=_KEY)
@@ -305,7 +332,14 @@ class LiveFeatures:
         """The features that are missing until `warm` has given them their history."""
         return self._reload().waiting
 
-    def warm(self, history: object, *, until: Time | Mapping[Any, Time] | None = None, accept_gap: bool = False, on_skip: OnSkip = None) -> None:
+    def warm(
+        self,
+        history: object,
+        *,
+        until: Time | Mapping[Any, Time] | None = None,
+        accept_gap: bool = False,
+        on_skip: OnSkip = None,
+    ) -> None:
         """Gives new features their history, while all others serve. Each event counts once, also after a repeat.
 
         New features count live from the latest time that their stream had reached at `deploy`, and the history gives
@@ -336,7 +370,9 @@ class LiveFeatures:
             >>> live.delete()
         """
         try:
-            deployment.warm(self._cluster, self._definition, History.of(self._definition, history, until, on_skip, accept_gap))
+            deployment.warm(
+                self._cluster, self._definition, History.of(self._definition, history, until, on_skip, accept_gap)
+            )
         except GapError as error:
             raise RefusedError(str(error)) from None
         self._reload()
@@ -359,7 +395,9 @@ class LiveFeatures:
 
     def _publishing(self, plan: Plan) -> Plan:
         if not plan.publishes:
-            raise RefusedError("an event with its features exceeds one message of 512 bytes; use `ask_table`, or the `log`")
+            raise RefusedError(
+                "an event with its features exceeds one message of 512 bytes; use `ask_table`, or the `log`"
+            )
         return plan
 
     def log(self) -> Table:
@@ -404,7 +442,13 @@ class LiveFeatures:
             raise RefusedError("the features exceed one message of 512 bytes; use `ask` in Python")
         return f"/v1/sets/{self.name}/actors/0/ask/{self._messages[schema.name]}"
 
-    def connectors(self, kafka: Mapping[str, object], *, sources: Mapping[Any, str | Mapping[str, object]], answers: str | Mapping[str, object] | None = None) -> str:
+    def connectors(
+        self,
+        kafka: Mapping[str, object],
+        *,
+        sources: Mapping[Any, str | Mapping[str, object]],
+        answers: str | Mapping[str, object] | None = None,
+    ) -> str:
         """Returns the manifests for `ringfleet connector run`, with which each record counts and is answered once.
 
         Args:
@@ -427,10 +471,17 @@ class LiveFeatures:
         for stream, given in sources.items():
             schema, (end, more) = self._schema(stream), split(given)
             theirs = {it: more.get("columns", {}).get(it, it) for it in schema.used}
-            source = {"kafka": end, "set": self.name, "message": self._messages[schema.name], "dead_letter_topic": f"{end['topic']}.dead"}
+            source = {
+                "kafka": end,
+                "set": self.name,
+                "message": self._messages[schema.name],
+                "dead_letter_topic": f"{end['topic']}.dead",
+            }
             # Any key leads to the actor that orders the events, and only the time is never null.
             source |= {"key": {"field": theirs[schema.time]}, "key_form": "text", **more}
-            source["columns"] = {schema.fields[it]: name for it, name in theirs.items() if schema.fields[it] != name} | {MODE: ""}
+            source["columns"] = {
+                schema.fields[it]: name for it, name in theirs.items() if schema.fields[it] != name
+            } | {MODE: ""}
             source["defaults"] = {**more.get("defaults", {}), MODE: TELL}
             specs[f"{stem}-{self._plan.number_of(schema.name)}"] = {"source": source}
         if answers is not None:
@@ -438,7 +489,9 @@ class LiveFeatures:
             end, more = split(answers)
             specs[f"{stem}-answers"] = {"sink": {"topic": f"{self.name}.answers", "to": {"kafka": end}, **more}}
         head = {"apiVersion": "ringfleet.io/v1alpha1", "kind": "Connector"}
-        return "\n---\n".join(json.dumps({**head, "metadata": {"name": name}, "spec": it}, indent=2) for name, it in specs.items())
+        return "\n---\n".join(
+            json.dumps({**head, "metadata": {"name": name}, "spec": it}, indent=2) for name, it in specs.items()
+        )
 
     def delete(self) -> None:
         """Deletes the sets, types, topics and models of the features, with all their state."""

@@ -63,7 +63,9 @@ def _read_latest(own: str, slot: Slot, positions: Mapping[Feature, int]) -> list
         value = f"{row}[1]" if feature.kind == "latest" else f"({age_ms}) / 1000"
         is_fresh = f"{age_ms} <= {feature.window_ms}" if feature.window_ms else ""
         lines += when(f"known >= {feature.nth}", when(is_fresh, [f"{target} = {value}"]))
-        lines += when(f"known < {feature.nth} and len({own}) == {slot.depth}", [f"out.inexact |= {1 << positions[feature]}"])
+        lines += when(
+            f"known < {feature.nth} and len({own}) == {slot.depth}", [f"out.inexact |= {1 << positions[feature]}"]
+        )
         lines += _with_default(feature, target)
     return lines
 

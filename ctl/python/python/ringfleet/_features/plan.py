@@ -153,7 +153,9 @@ def _packed(features: Iterable[Feature]) -> list[list[Feature]]:
     return groups
 
 
-def planned(name: str, answered: str, streams: dict[str, Schema], features: dict[str, Feature], old: Plan | None) -> Plan:
+def planned(
+    name: str, answered: str, streams: dict[str, Schema], features: dict[str, Feature], old: Plan | None
+) -> Plan:
     """The parts whose number is above `old.parts_made` are new."""
     signatures = {name: "" if it.kind == "derived" else it._signature for name, it in features.items()}
     wanted = {it._signature: it for it in features.values() if it.kind != "derived"}

@@ -42,7 +42,15 @@ def _plain(given: Input, rows: Rows) -> Any:
 class Prepared:
     """The good rows of a source, with its `columns`, its times, and each input under its signature."""
 
-    def __init__(self, source: Source, inputs: Iterable[Input], check: Filter | None, columns: Sequence[str], memory_bytes: float, name: str | None = None) -> None:
+    def __init__(
+        self,
+        source: Source,
+        inputs: Iterable[Input],
+        check: Filter | None,
+        columns: Sequence[str],
+        memory_bytes: float,
+        name: str | None = None,
+    ) -> None:
         self.source, self.rows, self.name = source, Spool(memory_bytes), name or source.schema.name
         self.first_nanos, self.last_nanos, self.zones = 2**63, -1, set[bool]()
         self._inputs, self._columns = list(inputs), list(dict.fromkeys(columns))
@@ -54,7 +62,9 @@ class Prepared:
         def passes(where: Filter, module: Module, target: str, values: Mapping[str, str]) -> list[str]:
             return when(module.holds(where, values, kinds), [f"{target} = True"])
 
-        steps = [Step(OWN + it.signature, it.type, it.reads(), partial(assign, it)) for it in self._inputs if not it.is_plain]
+        steps = [
+            Step(OWN + it.signature, it.type, it.reads(), partial(assign, it)) for it in self._inputs if not it.is_plain
+        ]
         steps += [Step(_PASSES, "flag", check.reads(kinds), partial(passes, check))] if check else []
         self._steps = Steps(steps, kinds)
         self._reads = [*self._columns, *(name for it in steps for name in it.reads)]
@@ -74,7 +84,9 @@ class Prepared:
             if before_nanos is not None:
                 causes |= dict.fromkeys(numpy.flatnonzero(rows.nanos >= before_nanos).tolist(), CAUSES[TOO_FAR_AHEAD])
             rows.drop(causes)
-            kept = {NANOS: pyarrow.array(rows.nanos, pyarrow.timestamp("ns"))} | {it: rows.columns[it] for it in self._columns}
+            kept = {NANOS: pyarrow.array(rows.nanos, pyarrow.timestamp("ns"))} | {
+                it: rows.columns[it] for it in self._columns
+            }
             for it in self._inputs:
                 name = OWN + it.signature
                 kept |= {name: _plain(it, rows)} if it.is_plain else picked(rows.columns, name, name)
@@ -98,10 +110,14 @@ def compare_times(inputs: Mapping[str, Prepared]) -> None:
         last, first = filled[early].last_nanos, filled[late].first_nanos
         if last * _SCALE_FACTOR_MIN <= first >= _PRESENT_NANOS:
             end, start = (numpy.datetime64(it // 10**9, "s") for it in (last, first))
-            raise InvalidError(f"the times are on different scales: those of {early} end at {end}, and those of {late} begin at {start}; check the `unit`")
+            raise InvalidError(
+                f"the times are on different scales: those of {early} end at {end}, and those of {late} begin at {start}; check the `unit`"
+            )
     zoned, naive = (next((name for name, it in filled.items() if has in it.zones), None) for has in (True, False))
     if zoned and naive:
-        warnings.warn(f"the times of {zoned} have a time zone, and those of {naive} have none, so they count as UTC", stacklevel=4)
+        warnings.warn(
+            f"the times of {zoned} have a time zone, and those of {naive} have none, so they count as UTC", stacklevel=4
+        )
 
 
 def has_key(columns: Mapping[str, Any], names: Sequence[str]) -> Any:
@@ -147,7 +163,9 @@ def part_rows(batch: Any, part: Part, key: Sequence[str], mode: int, *, has_inpu
     return batch_of(rows)
 
 
-def keyed_rows(batches: Iterable[Any], part: Part, key: Sequence[str], mode: int, *, has_inputs: bool = True) -> Iterator[Any]:
+def keyed_rows(
+    batches: Iterable[Any], part: Part, key: Sequence[str], mode: int, *, has_inputs: bool = True
+) -> Iterator[Any]:
     """The same without those rows."""
     for batch in batches:
         rows, mask = part_rows(batch, part, key, mode, has_inputs=has_inputs), has_key(columns_of(batch), key)

@@ -86,7 +86,9 @@ def _interleaved(asked: Prepared, part: Part) -> Iterator[Any]:
     import pyarrow
 
     for batch in asked.rows:
-        both = pyarrow.Table.from_batches([part_rows(batch, part, part.by, COUNT), part_rows(batch, part, part.on, READ)])
+        both = pyarrow.Table.from_batches(
+            [part_rows(batch, part, part.by, COUNT), part_rows(batch, part, part.on, READ)]
+        )
         order = numpy.arange(2 * len(batch)).reshape(2, -1).T.ravel()
         yield batch_of(columns_of(both.take(order[_both_keys(batch, part)])))
 
@@ -103,7 +105,9 @@ class _Job:
             if name not in self.given:
                 raise InvalidError(f"the history has no rows for {name!r}; pass an empty table if there are none")
         if labels is None and (options.time is not None or not options.allow_exact_matches):
-            raise InvalidError("`time` and `allow_exact_matches` are for `labels`; for events see `closed` of `rolling`")
+            raise InvalidError(
+                "`time` and `allow_exact_matches` are for `labels`; for events see `closed` of `rolling`"
+            )
 
     def _room(self, source: Source) -> float:
         return float("inf") if is_in_memory(source.data) else self.settings.memory_bytes
@@ -126,7 +130,9 @@ class _Job:
         if is_text:
             typed = {name: it for name, it in rows.columns.items() if name in source.schema.columns}
             if not source.schema.unit:
-                typed[source.schema.time] = pyarrow.array(rows.nanos, pyarrow.timestamp("ns", "UTC" if rows.has_zone else None))
+                typed[source.schema.time] = pyarrow.array(
+                    rows.nanos, pyarrow.timestamp("ns", "UTC" if rows.has_zone else None)
+                )
             columns |= {source.names.get(name, name): it for name, it in spread(typed, rows.is_good).items()}
         return columns | {_IS_GOOD: pyarrow.array(rows.is_good)}
 
@@ -139,12 +145,16 @@ class _Job:
             asked = self._prepared(schema.name, [*columns, schema.time] if schema.unit else columns)
         else:
             source = Source(self.labels, schema, self.options.time)
-            asked = Prepared(source, [], None, [*columns, schema.time] if schema.unit else columns, self._room(source), "labels")
+            asked = Prepared(
+                source, [], None, [*columns, schema.time] if schema.unit else columns, self._room(source), "labels"
+            )
         whole, is_text = Spool(self._room(asked.source)), has_texts_only(asked.source.data)
         for rows in asked.read(self.options.on_skip, is_whole=True):
             whole.add(batch_of(self._passed_on(asked.source, rows, is_text)))
             for name in self.definition.features.keys() & whole.schema.names:
-                raise InvalidError(f"the rows that get features have a column {name!r} already; rename it or the feature")
+                raise InvalidError(
+                    f"the rows that get features have a column {name!r} already; rename it or the feature"
+                )
         return asked, whole
 
     def _run(self, actor: type, part: Part, asked: Prepared, counted: Prepared) -> _Replies:
@@ -162,7 +172,9 @@ class _Job:
             events = _interleaved(asked, part)
         settings = _history.settings(key_form(asked, part.on), "at_ms", None, self.options.memory_mib)
         with metered(False) as meter:
-            call = _native.answer_events((build(actor), _keys.NUMBERS), history, given(events), settings, meter, self.options.allow_exact_matches)
+            call = _native.answer_events(
+                (build(actor), _keys.NUMBERS), history, given(events), settings, meter, self.options.allow_exact_matches
+            )
             return _Replies(call.wait()[0])
 
     def _values(self, part: Part, replies: _Replies, batch: Any) -> dict[str, Any]:
@@ -180,7 +192,10 @@ class _Job:
         def write(name: str, function: Function, module: Module, target: str, values: Mapping[str, str]) -> list[str]:
             return module.derive(target, function, values, self.definition.kinds_before(name))
 
-        steps = [Step(name, "float", self.definition.reads(name), partial(write, name, it)) for name, it in self.derived.items()]
+        steps = [
+            Step(name, "float", self.definition.reads(name), partial(write, name, it))
+            for name, it in self.derived.items()
+        ]
         return Steps(steps, self.definition.kinds_before(None))
 
     def _count_inexact(self, part: Part, inexact: Any) -> None:
@@ -199,11 +214,15 @@ class _Job:
             counted[name] = self._prepared(name, [])
             for _ in counted[name].read(self.options.on_skip):
                 pass
-        compare_times({repr(name): it for name, it in counted.items()} | ({} if self.labels is None else {"the labels": asked}))
+        compare_times(
+            {repr(name): it for name, it in counted.items()} | ({} if self.labels is None else {"the labels": asked})
+        )
         replies = [self._run(classes[f"Part{it.number}"], it, asked, counted[it.stream]) for it in self.plan.parts]
         return asked.source, self._joined(asked, whole, replies, steps, counted)
 
-    def _joined(self, asked: Prepared, whole: Spool, replies: list[_Replies], steps: Steps, counted: dict[str, Prepared]) -> Iterator[Any]:
+    def _joined(
+        self, asked: Prepared, whole: Spool, replies: list[_Replies], steps: Steps, counted: dict[str, Prepared]
+    ) -> Iterator[Any]:
         import numpy
         import pyarrow
 
@@ -218,7 +237,9 @@ class _Job:
             for name, (part, at) in places.items():
                 own = values[part.number]
                 columns |= picked(own, f"v{at}", name)
-                details |= details_of(name, at, own["rows"], own["newest_ms"], own["inexact"]) if self.options.details else {}
+                details |= (
+                    details_of(name, at, own["rows"], own["newest_ms"], own["inexact"]) if self.options.details else {}
+                )
             columns, causes = steps.run(columns, len(batch))
             rows = numpy.flatnonzero(is_good)
             skips.add(first_row, {int(rows[at]): cause for at, cause in causes.items()})
@@ -256,7 +277,9 @@ class _Parquet:
     def stream(self) -> object:
         import pyarrow
 
-        return pyarrow.RecordBatchReader.from_batches(self._file.schema_arrow, self._file.iter_batches()).__arrow_c_stream__()
+        return pyarrow.RecordBatchReader.from_batches(
+            self._file.schema_arrow, self._file.iter_batches()
+        ).__arrow_c_stream__()
 
 
 def _written(batches: Iterator[Any], path: str) -> _Parquet:
