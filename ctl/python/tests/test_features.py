@@ -2,7 +2,6 @@
 
 import ast
 import math
-import warnings
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -262,6 +261,13 @@ def test_all_forms_of_tables_and_files_give_one_result(tmp_path: Path) -> None:
     assert spending(key=str).training_set(tmp_path / "a.csv").to_pandas()["amount"].tolist() == [1, 2, 4]
 
 
+def test_a_column_of_a_long_csv_file_may_change_its_type(tmp_path: Path) -> None:
+    lines = ["at,card,amount,count,note,pad", *[f"2024-03-01,,1,1,,{'x' * 5000}"] * 1000, "2024-03-01,7,1,1.5,late,x"]
+    (tmp_path / "a.csv").write_text("\n".join(lines))
+    got = spending().training_set(tmp_path / "a.csv")
+    assert [column(got, it)[-2:] for it in ("count", "note", "sum")] == [[1, 1.5], [None, "late"], [None, 1]]
+
+
 def test_no_rows_give_no_rows_or_empty_windows() -> None:
     assert list(spending().training_set(three()[:0]).to_pandas()) == ["at", "card", "amount", "sum"]
     assert len(spending().training_set(three(), three()[:0])) == 0
@@ -284,7 +290,7 @@ def test_labels_beyond_the_memory_come_back_in_their_order(tmp_path: Path) -> No
 
 def test_a_wrong_definition_or_input_names_its_cause() -> None:
     def refused(cause: str, call: object, *arguments: object, **options: object) -> None:
-        with pytest.raises(rf.InvalidError, match=cause), warnings.catch_warnings():
+        with pytest.raises(rf.InvalidError, match=cause):
             call(*arguments, **options)
 
     f = spending()

@@ -7,7 +7,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime
+from datetime import datetime, timezone
 from pathlib import Path
 
 import numpy as np
@@ -16,6 +16,7 @@ import pytest
 import ringfleet as rf
 import xgboost
 from broker import BINARY, JARS, apache_kafka, free_port, running, until
+from conftest import ctl
 from feature_cases import HOUR, START, assert_same, expected, records, rows, shop, wide
 from ringfleet._features.status import set_types
 
@@ -123,6 +124,45 @@ def test_a_bad_event_counts_under_no_key_and_is_reported(cluster: rf.Connection)
     live.delete()
 
 
+def test_an_event_that_a_full_set_has_not_counted_is_reported(cluster: rf.Connection) -> None:
+    f, events = cards("full"), sales(3).assign(shop="a")
+    live = f.deploy(cluster, shards=1)
+    (part,) = (it for it in live._plan.parts if it.by == ["card"])
+    manifest = {
+        "apiVersion": "ringfleet.io/v1alpha1",
+        "kind": "ActorSet",
+        "metadata": {"name": live._plan.set_of(part)},
+    }
+    spec = {"type": live._plan.set_of(part), "shards": 1, "durability": "journal", "max_actors": 2}
+    ctl("apply", "-f", "-", stdin=json.dumps(manifest | {"spec": spec}))
+    live.send("paid", events)
+    found = live.unanswered().to_arrow().select(["id", "_missing"]).to_pylist()
+    assert found == [{"id": 2, "_missing": [live._plan.set_of(part)]}] and len(live.answers()) == 2
+    live.delete()
+
+
+def test_values_in_any_form_are_served_as_they_were_trained(cluster: rf.Connection) -> None:
+    f = rf.Features("forms")
+    paid = f.stream(
+        "paid", time="at", unit="s", schema={"card": str, "seen": datetime, "is_new": bool, "amount": float}
+    )
+    card = paid.groupby("card")
+    f["sum"], f["seen before"] = card.rolling("1s").sum("amount"), card.latest("seen")
+    f["lean"] = card.rolling("1h", step="1m", closed="left").max("amount")
+    f["was new"], f["hour"] = card.latest("is_new"), lambda seen: seen.hour
+    seen = pd.Timestamp("2024-03-01T12:00:00.000001", tz="Europe/Berlin")
+    given = {"at": [1.7e9 + it for it in (0.001, 1.0, 1.001, 2.0)], "card": [7.0, 7.0, 7.0, np.nan]}
+    events = pd.DataFrame(
+        given | {"seen": [seen, pd.NaT, seen, seen], "is_new": [True, pd.NA, False, False], "amount": 2}
+    )
+    live, train = f.deploy(cluster, shards=2), f.training_set(events).to_pandas()
+    served = pd.DataFrame([live.ask(row) for _, row in events.iterrows()])
+    assert_same(served, train[["sum", "lean", "was new", "hour"]])
+    assert train["sum"][:3].tolist() == [2, 4, 4] and served["seen before"][1] == seen == train["seen before"][1]
+    assert live.get({"card": 7}, time=datetime.fromtimestamp(1.7e9 + 2, timezone.utc))["sum"] == 2
+    live.delete()
+
+
 def test_200_features_and_their_model_are_served_to_python(cluster: rf.Connection) -> None:
     f, events = wide("wide"), rows(60)["payments"].sort_values("at", kind="stable")
     train = f.training_set(events).to_pandas()
@@ -187,10 +227,10 @@ def test_features_and_a_model_change_under_load(cluster: rf.Connection) -> None:
         finally:
             is_done.set()
         loading.result()
-    served = pd.concat(answers)
+    served, changed_names = pd.concat(answers), ["most", "last", "is more"]
     wanted, before = (it.loc[served.index] for it in trains[::-1])
     assert_same(served, wanted[["spent"]])
-    assert answers[waiting + 1][changed_names := ["most", "last", "is more"]].isna().all(axis=None)
+    assert answers[waiting + 1][changed_names].isna().all(axis=None)
     assert answers[filled + 1][changed_names].notna().all(axis=None) and "sales" not in answers[-1]
     for name in ("sales", *changed_names):
         assert_same(served[served[name].notna()], wanted.loc[served[name].notna(), [name]])
@@ -234,9 +274,10 @@ def test_a_changed_function_is_a_new_feature_and_a_repeat_changes_nothing(cluste
         defined(8, id=str).deploy(cluster)
     live = defined(8, id=str).deploy(cluster, reset=True, shards=2)
     live.send("paid", events[:9])
-    with pytest.raises(rf.RefusedError, match="events have been sent"):
+    with pytest.raises(rf.RefusedError, match="its history might repeat"):
         live.warm(events)
-    assert live.get(label) == {"large": 1}
+    live.warm(events.assign(at_ms=events["at_ms"] - 3000), until=10**12)
+    assert live.get(label) == {"large": 1 + 2}
     live.delete()
     with pytest.raises(rf.RefusedError, match="belongs to something else"):
         cards("counter").deploy(cluster, reset=True)

@@ -108,6 +108,8 @@ pub(crate) enum KeyFrom {
     Field(String),
     /// The parts of the key. Without any, they are the set's key columns.
     Fields(Vec<String>),
+    /// One actor gets all records.
+    Constant(u64),
 }
 
 impl Default for KeyFrom {

@@ -50,6 +50,8 @@ pub(super) struct Decoder {
     record_key: Option<(KeyFormat, Keys)>,
     /// Present if that key has a schema.
     key_writers: Option<Writers>,
+    /// Present if one actor gets all records.
+    constant_key: Option<Key>,
     /// The field that takes the record's timestamp.
     stamped: Option<String>,
 }
@@ -79,7 +81,12 @@ impl Decoder {
     pub(super) fn new(spec: &Source, target: &Target, keys: Keys, questions: &Questions) -> Outcome<Self> {
         let (keys, Target { route, layout, .. }) = (keys.with_option("key_form: "), target);
         let key = route.key.as_ref().unwrap_or(&spec.key);
+        let constant_key = match key {
+            KeyFrom::Constant(number) => Some(keys.read(&number.to_string()).map_err(|it| target.mistake("key", it))?),
+            _ => None,
+        };
         let (encoder, record_key) = match key {
+            KeyFrom::Constant(_) => (Encoder::without_key(layout), None),
             KeyFrom::Field(field) => (Encoder::new(layout, field, &keys), None),
             KeyFrom::Fields(fields) => (Encoder::keyed(layout, fields, "key", &keys), None),
             KeyFrom::Record(format) => (Encoder::without_key(layout), Some((*format, keys))),
@@ -102,7 +109,7 @@ impl Decoder {
             (None, _) => Values::Json(Box::new(JsonEncoder::new(encoder.clone()))),
         };
         let key_writers = key.language().map(|language| Writers::new(language, subject("key"), questions));
-        Ok(Self { values, encoder, record_key, key_writers, stamped: route.timestamp.clone() })
+        Ok(Self { values, encoder, record_key, key_writers, constant_key, stamped: route.timestamp.clone() })
     }
 
     /// Whether it refuses a value that lacks this nested record.
@@ -145,8 +152,8 @@ impl Decoder {
             }
         };
         encoded?;
-        if let Some(key) = key {
-            rows.set_keys(first, &key);
+        if let Some(key) = key.as_ref().or(self.constant_key.as_ref()) {
+            rows.set_keys(first, key);
         }
         Ok(())
     }
@@ -261,6 +268,14 @@ mod tests {
         let mut writer = StreamWriter::try_new(Vec::new(), &batch(&[]).schema()).unwrap();
         batches.iter().for_each(|values| writer.write(&batch(values)).unwrap());
         writer.into_inner().unwrap()
+    }
+
+    #[test]
+    fn a_constant_key_takes_every_record() {
+        let mut decoder = decoder("key: {constant: 3}", KeyType::Number);
+        for key in [None, Some(&b"7"[..])] {
+            assert_eq!(decode(&mut decoder, key, br#"{"amount": 5}"#), Ok(vec![(3, 5)]));
+        }
     }
 
     #[test]

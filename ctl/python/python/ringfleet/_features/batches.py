@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import io
 import itertools
+import json
 import os
 import tempfile
 from collections.abc import Collection, Iterable, Iterator
@@ -61,9 +63,67 @@ def _format(file: Path) -> str:
     return found
 
 
+def _of_json_lines(file: Path, wanted: Collection[str], is_whole: bool) -> Iterator[Any]:
+    """Arrow's own reader would turn some texts into times, and refuse a column with one value of another type."""
+    import pyarrow
+
+    names = None
+    with io.TextIOWrapper(pyarrow.input_stream(file), "utf-8-sig") as lines:
+        while rows := [json.loads(it) for it in itertools.islice((it for it in lines if it.strip()), BATCH_ROWS)]:
+            if not all(isinstance(it, dict) for it in rows):
+                raise ValueError("a line is no JSON object")
+            names = names or [it for it in dict.fromkeys(itertools.chain(*rows)) if is_whole or it in wanted]
+            columns = {}
+            for name in names:
+                values = [row.get(name) for row in rows]
+                if name in wanted:
+                    texts = [it if isinstance(it, str | None) else json.dumps(it) for it in values]
+                    columns[name] = pyarrow.array(texts, pyarrow.string())
+                else:
+                    columns[name] = pyarrow.array(values)
+            yield batch_of(columns)
+
+
+def _of_csv(file: Path, delimiter: str, wanted: Collection[str], is_whole: bool) -> Iterator[Any]:
+    """The wanted columns come as text, so that "007" stays a text, and a bad value spoils only its row."""
+    import pyarrow
+    from pyarrow import csv
+
+    def opened(types: dict[str, Any], names: list[str]) -> Any:
+        reading = csv.ReadOptions(block_size=_TEXT_BLOCK_BYTES, use_threads=False)
+        values = csv.ConvertOptions(
+            column_types=types, include_columns=names, null_values=[""], strings_can_be_null=True
+        )
+        return csv.open_csv(file, reading, csv.ParseOptions(delimiter=delimiter, newlines_in_values=True), values)
+
+    types = dict.fromkeys(wanted, pyarrow.string())
+    guessed = opened(types, []).schema
+    others = [it for it in guessed if it.name not in wanted] if is_whole else []
+    # Arrow guesses from the first block, and fails at a later value of another type.
+    ladders = {it.name: [it.type, pyarrow.float64(), pyarrow.string()] for it in others}
+    for batch in opened(dict.fromkeys(ladders, pyarrow.string()), list(ladders)) if others else ():
+        for name, ladder in ladders.items():
+            while not _can_be(batch[name], ladder[0]):
+                is_number = pyarrow.types.is_integer(ladder[0]) or pyarrow.types.is_null(ladder[0])
+                del ladder[: 1 if is_number else -1]
+    types |= {name: it[0] for name, it in ladders.items()}
+    reader = opened(types, [] if is_whole else [it for it in guessed.names if it in wanted])
+    yield pyarrow.RecordBatch.from_pylist([], reader.schema)
+    yield from reader
+
+
+def _can_be(texts: Any, kind: Any) -> bool:
+    import pyarrow
+
+    try:
+        return bool(texts.null_count == len(texts) or texts.cast(kind) is not None)
+    except (pyarrow.ArrowInvalid, pyarrow.ArrowNotImplementedError):
+        return False
+
+
 def _of_file(file: Path, wanted: Collection[str], is_whole: bool) -> Iterator[Any]:
     import pyarrow
-    from pyarrow import csv, json, parquet
+    from pyarrow import parquet
 
     if (form := _format(file)) == "parquet":
         opened = parquet.ParquetFile(file, buffer_size=1 << 20, pre_buffer=False)
@@ -71,15 +131,9 @@ def _of_file(file: Path, wanted: Collection[str], is_whole: bool) -> Iterator[An
         yield pyarrow.RecordBatch.from_pylist([], opened.schema_arrow).select(names)
         yield from opened.iter_batches(BATCH_ROWS, columns=names, use_threads=False)
     elif form == "jsonl":
-        yield from json.read_json(file).to_batches()
+        yield from _of_json_lines(file, wanted, is_whole)
     else:
-        # As text, so that "007" stays a text, and a bad value spoils only its row.
-        texts = csv.ConvertOptions(column_types=dict.fromkeys(wanted, pyarrow.string()))
-        texts.strings_can_be_null, texts.null_values = True, [""]
-        parsing = csv.ParseOptions(delimiter="\t" if form == "tsv" else ",", newlines_in_values=True)
-        reader = csv.open_csv(file, csv.ReadOptions(block_size=_TEXT_BLOCK_BYTES, use_threads=False), parsing, texts)
-        yield pyarrow.RecordBatch.from_pylist([], reader.schema)
-        yield from reader
+        yield from _of_csv(file, "\t" if form == "tsv" else ",", wanted, is_whole)
 
 
 def _of_files(paths: list[str], wanted: Collection[str], is_whole: bool) -> Iterator[Any]:
@@ -92,7 +146,9 @@ def _of_files(paths: list[str], wanted: Collection[str], is_whole: bool) -> Iter
                     more = {name: it for name, it in constants.items() if name not in batch.schema.names}
                     arrays = [*batch.columns, *(pyarrow.repeat(it, len(batch)) for it in more.values())]
                     yield pyarrow.RecordBatch.from_arrays(arrays, [*batch.schema.names, *more])
-        except (OSError, pyarrow.ArrowException) as error:
+        except InvalidError:
+            raise
+        except (OSError, ValueError, pyarrow.ArrowException) as error:
             raise InvalidError(f"{path}: {error}") from None
 
 
@@ -117,7 +173,7 @@ def is_in_memory(data: object) -> bool:
 def has_texts_only(data: object) -> bool:
     """Whether these are files whose wanted columns come as text."""
     paths = paths_of(data)
-    return paths is not None and _format(next(_files(Path(paths[0])))[0]) in ("csv", "tsv")
+    return paths is not None and _format(next(_files(Path(paths[0])))[0]) != "parquet"
 
 
 def batches_of(data: object, wanted: Collection[str], *, is_whole: bool = False) -> Iterator[Any]:

@@ -55,7 +55,7 @@ def _whole(value: Any) -> int:
     return int(number)
 
 
-def _text(value: Any) -> str:
+def as_text(value: Any) -> str:
     if isinstance(value, float):
         # pandas makes floats of the integers beside a null. Larger ones have lost digits.
         return str(_whole(value if abs(value) < 2**53 else "NaN"))
@@ -82,7 +82,7 @@ def _each(array: Any, parse: Callable[[Any], object], kind: Any, bad: dict[int, 
     values = array.to_pylist()
     for at, value in enumerate(values):
         try:
-            is_missing = value is None or (parse is not _text and str(value).strip().lower() in _MISSING)
+            is_missing = value is None or (parse is not as_text and str(value).strip().lower() in _MISSING)
             values[at] = None if is_missing else parse(value)
         except (ArithmeticError, KeyError, TypeError, ValueError):
             values[at] = None
@@ -132,12 +132,12 @@ def _typed(array: Any, kind: str, name: str, bad: dict[int, str]) -> Any:
         "bool": (pyarrow.bool_(), lambda it: _BOOLS[str(it).strip().lower()], "a bool"),
         "date": (pyarrow.date32(), lambda it: date.fromisoformat(str(it)[:10]), "a date"),
     }
-    target, parse, what = targets.get(kind, (pyarrow.string(), _text, "a text"))
+    target, parse, what = targets.get(kind, (pyarrow.string(), as_text, "a text"))
     if types.is_nested(array.type) or (types.is_temporal(array.type) and kind in ("float", "int", "bool")):
         raise InvalidError(f"the column {name!r} holds {array.type}, and is declared as {what}")
     # Arrow would take every other number for true, spell a float as one, and take a UUID's bytes for text.
     is_misread = kind == "bool" and not types.is_boolean(array.type)
-    is_misread |= parse is _text and (types.is_floating(array.type) or hasattr(array, "storage"))
+    is_misread |= parse is as_text and (types.is_floating(array.type) or hasattr(array, "storage"))
     converted = None
     with suppress(pyarrow.ArrowInvalid, pyarrow.ArrowNotImplementedError):
         converted = None if is_misread else array.cast(target, safe=kind != "float")

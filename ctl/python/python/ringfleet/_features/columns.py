@@ -97,8 +97,9 @@ def _types_of(schema: Any) -> dict[str, str]:
 
     if not is_a(schema, "pyarrow", "Schema"):
         names = column_names(schema)
-        used = names and [at for at, name in enumerate(names) if not name.startswith("__index_level_")]
-        schema = pyarrow.RecordBatchReader._import_from_c_capsule(arrow_stream(schema, used)).schema  # type: ignore[arg-type]
+        own = enumerate(names or ())
+        used = None if names is None else [at for at, it in own if not it.startswith("__index_level_")]
+        schema = pyarrow.RecordBatchReader._import_from_c_capsule(arrow_stream(schema, used)).schema
     return {it.name: _arrow_type(it.name, it.type) for it in schema}
 
 

@@ -14,7 +14,7 @@ from .._errors import CompileError, InvalidError, RefusedError
 from .answer_code import write_model
 from .code import Module, method
 from .definition import Definition, Model
-from .filling import GapError, History, fill
+from .filling import History, fill
 from .plan import Part, Plan, Scoring
 from .status import clock_of, deployed_plan, has_events, set_types
 
@@ -163,22 +163,23 @@ def _switch_reply(cluster: Connection, definition: Definition, plan: Plan) -> No
         _deploy_entry(cluster, plan, definition.module(plan, [], [], former).run())
 
 
-def _unfilled(cluster: Connection, plan: Plan) -> list[Part]:
-    """The parts that can take a history."""
-    is_live = {it: has_events(cluster, plan, it) for it in {part.stream for part in plan.parts if part.is_empty}}
-    return [it for it in plan.parts if it.is_pending or (it.is_empty and not is_live[it.stream])]
+def _unfilled(cluster: Connection, plan: Plan, history: History) -> list[Part]:
+    """The parts that take a history. Beside pending ones, those that have long served without any go on so."""
+    if not any(it.is_pending for it in plan.parts):
+        return [it for it in plan.parts if it.is_empty]
+    empty = {it.stream for it in plan.parts if it.is_empty and it.stream in history.rows}
+    unused = {it for it in empty if not has_events(cluster, plan, it)}
+    return [it for it in plan.parts if it.is_pending or it.stream in unused and it.is_empty]
 
 
-def warm(cluster: Connection, definition: Definition, history: History) -> None:
+def warm(cluster: Connection, definition: Definition, history: History) -> str | None:
+    """If the history does not fit, it changes nothing and returns why."""
     old = deployed_plan(cluster, definition.name)
     plan = definition.plan(old)
     if (plan.features, plan.parts) != (old.features, old.parts):
         raise RefusedError("other features are deployed than these; deploy them first")
-    if not (parts := _unfilled(cluster, plan)):
-        if any(it.is_empty and it.stream in history.rows for it in plan.parts):
-            raise RefusedError("events have been sent, which the history might repeat; deploy it with reset=True")
-        return
-    fill(cluster, definition, plan, parts, history)
+    if cause := fill(cluster, definition, plan, _unfilled(cluster, plan, history), history, is_served=True):
+        return cause
     _note_waiting(definition, plan, old.scoring)
     classes = _classes(definition, plan, [], [])
     if definition.model:
@@ -189,6 +190,7 @@ def warm(cluster: Connection, definition: Definition, history: History) -> None:
     _deploy_gather(cluster, plan, classes)
     _switch_reply(cluster, definition, plan)
     _remove_unused(cluster, plan.name, plan)
+    return None
 
 
 def _planned(
@@ -235,17 +237,15 @@ def deploy(
     for part in new:
         cluster.deploy(classes[f"Part{part.number}"], **_settings(plan, *_SETTINGS))
     if history and not old:
-        fill(cluster, definition, plan, new, history)
+        fill(cluster, definition, plan, new, history, is_served=False)
         classes = _classes(definition, plan, [], [])
     _deploy_entry(cluster, plan, classes)
     _switch_reply(cluster, definition, plan)
     if retiring:
         unfinished(cluster, plan)
     _remove_unused(cluster, plan.name, plan)
-    if history and old:
-        try:
-            warm(cluster, definition, history)
-        except GapError as error:
-            warnings.warn(f"{error}. Until then they are missing", stacklevel=3)
+    if history and any(it.is_empty for it in plan.parts):
+        if cause := warm(cluster, definition, history):
+            warnings.warn(f"the features are deployed without the history: {cause}", stacklevel=3)
     elif plan.waiting:
         warnings.warn(f"{plan.waiting} are missing until `warm` has given them their history", stacklevel=3)

@@ -23,6 +23,7 @@ from .plan import Loaded, Part, Plan
 
 MODE = "_ringfleet_mode"
 _PLAN_PAGE_BYTES = 480
+_CLOCK = ("first_ms", "latest_ms", "ties", "cut_ms", "cut_ties")
 # Of the library's own fields in the messages that carry an event.
 _EVENT_HEAD_BYTES = 40
 _OWN_NAMES = re.compile(
@@ -138,10 +139,13 @@ class _Stream:
 
 
 def _write_clock(module: Module) -> None:
-    fields = [f"{name}: int" for name in ("latest_ms", "ties", "cut_ms", "cut_ties", "tickets")]
-    note = when("at_ms > self.latest_ms", ["self.latest_ms, self.ties = at_ms, 0"])
+    fields = [f"{name}: int" for name in (*_CLOCK, "tickets")]
+    note = when("self.ties == 0 or at_ms < self.first_ms", ["self.first_ms = at_ms"])
+    note += when("at_ms > self.latest_ms", ["self.latest_ms, self.ties = at_ms, 0"])
     note += when("at_ms == self.latest_ms", ["self.ties += 1"])
-    comment = "# A stream's latest time and its number of events, now and when the latest wave of parts began."
+    comment = (
+        "# A stream's latest time and its number of events, now and at the cut where the latest wave of parts began."
+    )
     module.add("message", "Clock", [comment, *fields, *method("note(self, at_ms)", note)])
 
 
@@ -175,7 +179,7 @@ def write_actor(
     )
     status += ["self.begin_wave()"]
     for it in numbers:
-        fields = ", ".join(f"self.clock{it}.{name}" for name in ("latest_ms", "ties", "cut_ms", "cut_ties"))
+        fields = ", ".join(f"self.clock{it}.{name}" for name in _CLOCK)
         status += when(f"m.stream == {it}", [f"ctx.reply_to(m.asker, Clock({fields}, self.tickets))"])
     lines += method("on_status(self, m: Status, ctx: rf.Ctx)", status)
     page = f"ctx.reply(PlanText(_PLAN[m.page % len(_PLAN)], len(_PLAN), {text_hash(text)}))"

@@ -6,13 +6,13 @@ import os
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, final
+from typing import TYPE_CHECKING, Any, cast, final
 
 from .._errors import InvalidError
 from .._event_time import milliseconds
 from .._history import Time
 from .._layouts import record_type, size
-from .._models import ModelOptions, Unpack
+from .._models import ModelOptions
 from .._reading import Data, Input, Unit
 from .._summaries import Duration
 from .._types import Table
@@ -226,7 +226,7 @@ class Features:
         features: Sequence[str] | None = None,
         *,
         name: str = "score",
-        **options: Unpack[ModelOptions],
+        **options: Any,
     ) -> None:
         """Sets the model that scores each answer. `deploy` replaces it together with its list of features.
 
@@ -256,7 +256,7 @@ class Features:
         if model is None:
             self._definition.model = None
         else:
-            self._definition.set_model(model, features, name, options)
+            self._definition.set_model(model, features, name, cast(ModelOptions, options))
 
     def source(self) -> str:
         """Returns the Python code of the actors that a first `deploy` would make. Your functions are only named in it."""

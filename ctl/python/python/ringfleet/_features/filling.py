@@ -1,4 +1,4 @@
-"""Gives parts their history: all of it to those of a stream without events, and to later ones what they have missed.
+"""Gives parts their history: all of it to a stream's first ones, and to later ones what they have missed.
 
 The entry notes each stream's *cut* when a wave of parts begins: its latest time, and how many events had that time. The
 parts count live from there, so the history gives them the rows before that time, and so many of that time.
@@ -7,12 +7,13 @@ parts count live from there, so the history gives them the rows before that time
 from __future__ import annotations
 
 import time
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from .. import _history
-from .._errors import InvalidError, RefusedError
+from .._errors import InvalidError
 from .._progress import metered
 from .._reading import Reading
 from .._rows import account
@@ -31,10 +32,6 @@ if TYPE_CHECKING:
 _MEMORY_MIB = 32
 
 
-class GapError(RefusedError):
-    """A history ends before the point from which new parts count."""
-
-
 @dataclass(frozen=True)
 class History:
     """`until` has the end of some streams' histories, in milliseconds."""
@@ -51,9 +48,8 @@ class History:
         import pyarrow
 
         ends, rows = {}, definition.by_stream(history)
-        for stream, end in (
-            until if isinstance(until, Mapping) else {} if until is None else dict.fromkeys(rows, until)
-        ).items():
+        given = until if isinstance(until, Mapping) else dict.fromkeys(rows if until is not None else (), until)
+        for stream, end in given.items():
             if (name := stream_name(stream)) not in rows:
                 raise InvalidError(f"`until` names {name!r}, for which the history has no rows")
             schema = definition.streams[name]._schema
@@ -96,10 +92,27 @@ def _end(batches: Spool | Iterator[Any]) -> tuple[int, int]:
     return latest_ms, ties
 
 
-def _cut(cluster: Connection, plan: Plan, stream: str) -> tuple[int, int]:
-    clock, loaded = clock_of(cluster, plan, stream), plan.loaded.get(stream, Loaded())
+def _cut(clock: Mapping[str, int], loaded: Loaded) -> tuple[int, int]:
     ends = [(clock["cut_ms"], clock["cut_ties"]), (loaded.latest_ms, loaded.ties)]
     return max(ends)[0], sum(ties for end_ms, ties in ends if end_ms == max(ends)[0])
+
+
+def _shown(time_ms: int) -> str:
+    import numpy
+
+    return f"{numpy.datetime64(time_ms, 'ms')} UTC"
+
+
+def _prepared(definition: Definition, name: str, parts: list[Part], history: History) -> Prepared:
+    stream, ahead_ms = definition.streams[name], definition.max_ahead_ms
+    source, keys = Source(history.rows[name], stream._schema), [it for part in parts for it in part.by]
+    room = float("inf") if is_in_memory(source.data) else _MEMORY_MIB << 20
+    prepared = Prepared(source, definition.inputs(name).values(), stream._check, keys, room)
+    for _ in prepared.read(
+        history.on_skip, before_nanos=None if ahead_ms is None else time.time_ns() + ahead_ms * 10**6
+    ):
+        pass
+    return prepared
 
 
 def _warm(cluster: Connection, plan: Plan, part: Part, prepared: Prepared, end: tuple[int, int]) -> None:
@@ -119,34 +132,35 @@ def _warm(cluster: Connection, plan: Plan, part: Part, prepared: Prepared, end: 
     account((*ended[:5], []))
 
 
-def fill(cluster: Connection, definition: Definition, plan: Plan, parts: list[Part], history: History) -> None:
-    """Notes in the plan that the parts are filled. Nothing is sent unless the history reaches every cut."""
+def fill(
+    cluster: Connection, definition: Definition, plan: Plan, parts: list[Part], history: History, *, is_served: bool
+) -> str | None:
+    """Notes in the plan that the parts are filled. If the history does not fit, it sends nothing and returns why."""
     history.check(parts)
-    ahead_ms, prepared, ends = definition.max_ahead_ms, {}, {}
+    prepared, ends = {}, {}
     for name in dict.fromkeys(it.stream for it in parts if it.stream in history.rows):
-        stream, own = definition.streams[name], [it for it in parts if it.stream == name]
-        source = Source(history.rows[name], stream._schema)
-        room = float("inf") if is_in_memory(source.data) else _MEMORY_MIB << 20
-        prepared[name] = rows = Prepared(
-            source, definition.inputs(name).values(), stream._check, [column for it in own for column in it.by], room
-        )
-        for _ in rows.read(
-            history.on_skip, before_nanos=None if ahead_ms is None else time.time_ns() + ahead_ms * 10**6
-        ):
-            pass
-        cut = _cut(cluster, plan, name) if own[0].is_pending else (0, 0)
-        if cut[1] and _end(rows.rows) < cut and not history.accept_gap:
-            import numpy
-
-            raise GapError(
-                f"the new features count the events of {name!r} from {numpy.datetime64(cut[0], 'ms')} on, and its history "
-                "lacks some before that; call `warm` when it has them all, or with accept_gap=True"
+        own = [it for it in parts if it.stream == name]
+        rows = prepared[name] = _prepared(definition, name, own, history)
+        clock = clock_of(cluster, plan, name) if is_served else defaultdict(int)
+        ends[name] = _cut(clock, plan.loaded.get(name, Loaded()))
+        if ends[name][1] and any(it.is_pending for it in own):
+            if _end(rows.rows) < ends[name] and not history.accept_gap:
+                return (
+                    f"the new features count the events of {name!r} from {_shown(ends[name][0])} on, and its history lacks "
+                    "some before that; call `warm` when it has them all, or with accept_gap=True"
+                )
+            continue
+        ends[name] = _end(_before(rows, history.until.get(name, 2**62), 0))
+        if clock["ties"] and ends[name][1] and ends[name][0] >= clock["first_ms"]:
+            return (
+                f"events of {name!r} have been sent from {_shown(clock['first_ms'])} on, which its history might repeat; "
+                "end that with `until`, or deploy with reset=True"
             )
-        ends[name] = cut if cut[1] else _end(_before(rows, history.until.get(name, 2**62), 0))
-        if not cut[1]:
-            plan.loaded[name] = Loaded(*ends[name], history.until.get(name, 0))
+        plan.loaded[name] = Loaded(*ends[name], history.until.get(name, 0))
     compare_times({repr(name): it for name, it in prepared.items()})
     for part in parts:
         if part.stream in prepared:
             _warm(cluster, plan, part, prepared[part.stream], ends[part.stream])
+    for part in (it for it in plan.parts if any(it.stream == filled.stream for filled in parts)):
         part.is_pending = part.is_empty = False
+    return None

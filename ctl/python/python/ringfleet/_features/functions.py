@@ -150,11 +150,11 @@ def constant(value: Any, kind: str, what: str) -> str:
         return "_NAN" if kind == "float" else "None"
     if isinstance(value, str) and len(value.encode(errors="replace")) <= capacity(kind) and capacity(kind):
         return ascii(str.__str__(value))
-    if isinstance(value, numbers.Real) and kind == "float":
+    if isinstance(value, int | float) and kind == "float":
         return repr(float(value)) if math.isfinite(value) else f"float('{float(value)}')"
-    if isinstance(value, numbers.Real) and kind in NUMBERS and math.isfinite(value) and value == math.trunc(value):
-        if kind == "int" and abs(math.trunc(value)) < 2**63:
-            return str(math.trunc(value))
+    if isinstance(value, int | float) and kind in NUMBERS and value % 1 == 0:
+        if kind == "int" and abs(value) < 2**63:
+            return str(int(value))
         if value in (0, 1):
             return str(bool(value))
     raise InvalidError(f"{what}: {value!r} is no value of the type {'str' if capacity(kind) else kind}, or too long")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import numbers
 import re
 import time as clock
 import warnings
@@ -19,11 +20,11 @@ from .._row_counts import RowCounts
 from .._types import Table
 from . import answers, deployment
 from .batches import as_table, batch_of, columns_of, reader_of, spread
-from .cleaning import OnSkip, Rows, Skips, Source
-from .columns import NANOS, Schema
+from .cleaning import OnSkip, Rows, Skips, Source, as_text
+from .columns import NANOS, Schema, capacity
 from .definition import Definition, stream_name
 from .entry_code import MODE, message_names
-from .filling import GapError, History
+from .filling import History
 from .plan import Plan
 from .status import deployed_plan
 from .steps import ASK, CAUSES, GET, TELL
@@ -41,8 +42,11 @@ def _value(value: Any, kind: str, unit: str | None) -> object:
     """One value as its field takes it."""
     if isinstance(value, float) and value != value:  # noqa: PLR0124
         return None
-    if kind.startswith("text") and hasattr(value, "__index__") and not isinstance(value, bool):
-        return str(int(value))
+    if capacity(kind) and isinstance(value, numbers.Real):
+        try:
+            return as_text(value)
+        except ValueError:
+            raise InvalidError(f"the event has {value!r} for a text") from None
     if kind in ("seconds", "ticks") and not isinstance(value, int | float | None):
         import pyarrow
 
@@ -340,11 +344,11 @@ class LiveFeatures:
         accept_gap: bool = False,
         on_skip: OnSkip = None,
     ) -> None:
-        """Gives new features their history, while all others serve. Each event counts once, also after a repeat.
+        """Gives new features their history, while all others serve. Features that have one ignore it, so it may be repeated.
 
         New features count live from the latest time that their stream had reached at `deploy`, and the history gives
         them the events before that. It may reach further. Then they appear in the answers, with a model that has waited
-        for them. A stream that has had no events takes its whole history.
+        for them. A first history of a stream is taken whole, and must end before its live events.
 
         Args:
             history: As for [`training_set`][ringfleet.Features.training_set]. It must also have the events of earlier
@@ -354,8 +358,8 @@ class LiveFeatures:
             on_skip: As for `training_set`.
 
         Raises:
-            RefusedError: A history ends before the new features' live events begin, or events were sent before a first
-                history, or another definition is deployed.
+            RefusedError: A history ends before the new features' live events begin, a first one reaches into the live
+                events, or another definition is deployed. Nothing has changed.
 
         Examples:
             >>> features = rf.Features("growing")
@@ -369,12 +373,9 @@ class LiveFeatures:
             ([], {'spent': 300.0, 'most': 250.0})
             >>> live.delete()
         """
-        try:
-            deployment.warm(
-                self._cluster, self._definition, History.of(self._definition, history, until, on_skip, accept_gap)
-            )
-        except GapError as error:
-            raise RefusedError(str(error)) from None
+        given = History.of(self._definition, history, until, on_skip, accept_gap)
+        if cause := deployment.warm(self._cluster, self._definition, given):
+            raise RefusedError(cause)
         self._reload()
 
     def _stored(self) -> Plan:
@@ -477,8 +478,7 @@ class LiveFeatures:
                 "message": self._messages[schema.name],
                 "dead_letter_topic": f"{end['topic']}.dead",
             }
-            # Any key leads to the actor that orders the events, and only the time is never null.
-            source |= {"key": {"field": theirs[schema.time]}, "key_form": "text", **more}
+            source |= {"key": {"constant": 0}, **more}
             source["columns"] = {
                 schema.fields[it]: name for it, name in theirs.items() if schema.fields[it] != name
             } | {MODE: ""}

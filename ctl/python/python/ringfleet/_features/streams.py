@@ -167,8 +167,6 @@ class FeatureGroup:
         """
         if closed not in ("right", "left", "both", "neither"):
             raise InvalidError(f'`closed` is "right", "left", "both" or "neither", not {closed!r}')
-        if step is not None and closed != "right":
-            raise InvalidError("buckets have no `closed`; leave out that or `step`")
         most = _count("capacity", capacity, CAPACITY_MAX, '; for more rows, keep buckets, as with step="1h"')
         sizes = (most, None) if step is None else (None, _length_ms("step", step))
         edges = (_length_ms("window", window), milliseconds(lag), closed)

@@ -229,7 +229,7 @@ class _Job:
         places, first_row, features = self.plan.places(), 0, self.definition.features
         skips = Skips(asked.name, self.options.on_skip)
         for batch, original in zip(asked.rows, whole, strict=True):
-            passed, columns, details = columns_of(original), columns_of(batch), {}
+            passed, columns, details = columns_of(original), columns_of(batch), dict[str, Any]()
             is_good = passed.pop(_IS_GOOD).to_numpy(zero_copy_only=False)
             values = {it.number: self._values(it, own, batch) for it, own in zip(self.plan.parts, replies, strict=True)}
             for part in self.plan.parts:
