@@ -59,7 +59,7 @@ fn chosen_rows_are_checked_and_compared_with_their_baselines() {
 
 #[test]
 fn the_rows_of_a_journal_set_are_checked() {
-    let rows = checked_rows("--duration 100ms --clients 2 --shards 64 --rows producer,journal");
+    let rows = checked_rows("--duration 100ms --clients 2 --rows producer,journal");
     assert_eq!(names(&rows), "quic tells journal producer");
 }
 
