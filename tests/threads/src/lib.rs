@@ -21,6 +21,17 @@ pub(crate) mod host_memory {
     pub(crate) use crate::loom::memory::{HostMemory, HostPart};
 }
 
+/// A model's threads share one thread of the system, so the pump's time is not measured.
+pub(crate) mod stages {
+    pub(crate) enum Stage {
+        Pump,
+    }
+
+    pub(crate) fn within<T>(_: Stage, work: impl FnOnce() -> T) -> T {
+        work()
+    }
+}
+
 /// The CPU device as it is (`node/cpu/src/cpu.rs`), over the primitives of shuttle.
 pub(crate) use self::shuttle::sync;
 
