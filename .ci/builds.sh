@@ -40,7 +40,7 @@ release_files() {
 # ignored PART THREADS BUILD CARGO_ARGS...: runs the ignored tests that have full_PART in their path. Fails if there are none.
 # THREADS is 1 for tests between real processes, which take all cores or depend on the scheduler.
 ignored() {
-    local run=("$3" test --tests "${@:4}" -- --ignored "full_$1") listed
+    local run=("$3" test --tests --no-fail-fast "${@:4}" -- --ignored "full_$1") listed
     listed="$("${run[@]}" --list)"
     if [[ "$listed" != *": test"* ]]; then
         echo "no test is named full_$1" >&2
