@@ -18,7 +18,7 @@ import xgboost
 from broker import BINARY, JARS, apache_kafka, free_port, running, until
 from conftest import ctl
 from feature_cases import HOUR, START, assert_same, expected, records, rows, shop, wide
-from ringfleet._features.status import set_types
+from ringfleet._features.status import clocks_of, set_types
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 CUT = START + 20 * HOUR
@@ -281,6 +281,35 @@ def test_a_changed_function_is_a_new_feature_and_a_repeat_changes_nothing(cluste
     live.delete()
     with pytest.raises(rf.RefusedError, match="belongs to something else"):
         cards("counter").deploy(cluster, reset=True)
+
+
+@pytest.mark.parametrize("key", ["card", "shop"])
+def test_lanes_keep_the_order_of_the_first_key_and_count_once_under_all(cluster: rf.Connection, key: str) -> None:
+    f, events = cards("lanes"), sales(900)
+    first = {"card": "spent", "shop": "sales"}[key]
+    if key == "shop":
+        spent = f["spent"]
+        del f["spent"]
+        f["spent"] = spent
+    events.loc[::40, key] = None
+    live = f.deploy(cluster, events[:300], lanes=3, shards=2)
+    served = live.ask_table(events[300:500]).to_pandas()
+    assert_same(served, f.training_set(events).to_pandas()[[first]][300:500])
+    assert [it["tickets"] > 20 for it in clocks_of(cluster, live._plan, "paid")] == [True] * 3
+    f["ids"] = f.answered.groupby(["card", "shop"]).rolling("1d").sum("id")
+    with pytest.warns(UserWarning, match="are missing until"):
+        live = f.deploy(cluster)
+    live.send("paid", events[500:700], producer="sales")
+    live.warm(events)
+    live.send("paid", events[700:], producer="sales", first_position=200)
+    assert sorted(live.answers().to_pandas()["id"]) == list(range(500, 900))
+    labels = events[294:308].assign(at_ms=10**12 + 10**6)
+    labels = pd.concat([labels, events[490:504].assign(at_ms=10**12 + 10**6)])
+    got = pd.DataFrame([live.get(it) for it in records(labels)], labels.index)
+    assert_same(got, f.training_set(events, labels).to_pandas()[f.names])
+    with pytest.raises(rf.InvalidError, match="deployed with lanes=3"):
+        f.deploy(cluster, lanes=2)
+    live.delete()
 
 
 def test_one_post_gives_all_features_and_the_score(cluster: rf.Connection, tmp_path: Path) -> None:

@@ -16,11 +16,12 @@ from .code import Module, method
 from .definition import Definition, Model
 from .filling import History, fill
 from .plan import Part, Plan, Scoring
-from .status import clock_of, deployed_plan, has_events, set_types
+from .status import clocks_of, deployed_plan, has_events, set_types
 
 if TYPE_CHECKING:
     from .._blocking import Connection
 
+_LANES_MAX = 256
 _SETTINGS = ("shards", "workers", "placement", "recovery", "expire_after")
 _SHARDS = 16
 # An event that some part has not answered stays this long for `unanswered`.
@@ -36,13 +37,19 @@ def topics(name: str) -> list[str]:
 
 def unfinished(cluster: Connection, plan: Plan) -> Any:
     """The gathering actors of the events so far that have no answer, once their number has stopped falling."""
+    import numpy
     from pyarrow import compute
 
     cluster.flush()
-    last, fewest, deadline = clock_of(cluster, plan, plan.answered)["tickets"], None, 0.0
+    if plan.lanes > 1:
+        # Events may be on their way to the lanes of other shards.
+        cluster._native.checkpoint(plan.name).wait()
+    last = numpy.array([it["tickets"] for it in clocks_of(cluster, plan, plan.answered)])
+    fewest, deadline = None, 0.0
     while True:
         actors = cluster.export(plan.answer_set).to_arrow()
-        actors = actors.filter(compute.and_not(compute.less_equal(actors["key"], last), actors["is_done"]))
+        tickets, lanes = divmod(actors["key"].to_numpy().astype("int64"), plan.lanes)
+        actors = actors.filter(compute.and_not(tickets <= last[lanes], actors["is_done"]))
         if fewest is None or len(actors) < fewest:
             fewest, deadline = len(actors), time.monotonic() + _SETTLE_S
         # Those that have waited for longer will not finish either.
@@ -150,10 +157,10 @@ def _deploy_gather(cluster: Connection, plan: Plan, classes: Mapping[str, Any]) 
 
 
 def _deploy_entry(cluster: Connection, plan: Plan, classes: Mapping[str, Any]) -> None:
-    # One shard keeps the order of a source whose events have different keys.
-    cluster.deploy(
-        classes["Entry"], on_failure="skip", shards=1, **_CONSENT, **_settings(plan, "placement", "recovery")
-    )
+    # Lanes fall on shards by their hash, so more shards keep them apart.
+    settings = _settings(plan, "placement", "recovery")
+    settings["shards"] = 1 if plan.lanes == 1 else 4 * plan.lanes
+    cluster.deploy(classes["Entry"], on_failure="skip", **_CONSENT, **settings)
 
 
 def _switch_reply(cluster: Connection, definition: Definition, plan: Plan) -> None:
@@ -193,11 +200,37 @@ def warm(cluster: Connection, definition: Definition, history: History) -> str |
     return None
 
 
+def _note_lanes(definition: Definition, plan: Plan, old: Plan | None, lanes: int | None) -> None:
+    """A stream's lane follows the key of its first feature, and for the answered one that of the very first."""
+    if lanes is not None:
+        if isinstance(lanes, bool) or not isinstance(lanes, int) or not 1 <= lanes <= _LANES_MAX:
+            raise InvalidError(f"`lanes` is from 1 to {_LANES_MAX}, not {lanes!r}")
+        if old and old.lanes != lanes:
+            raise InvalidError(f"the features are deployed with lanes={old.lanes}; to change that, pass reset=True")
+        plan.lanes = lanes
+    if plan.lanes == 1:
+        return
+    # A stream that has had events without a column stays in the lane 0, where its cuts are.
+    plan.lane_columns = dict(plan.lane_columns)
+    for it in (it for it in definition.features.values() if it.stream):
+        for stream, column in ((plan.answered, it.on[0]), (str(it.stream), it.by[0])):
+            if not old or stream not in old.streams:
+                plan.lane_columns.setdefault(stream, column)
+    for stream, column in plan.lane_columns.items():
+        if stream in definition.streams and column in plan.streams[stream].unused:
+            raise InvalidError(f"{column!r} chooses the lane of {stream!r}; keep it in the schema, or pass reset=True")
+
+
 def _planned(
-    cluster: Connection, definition: Definition, old: Plan | None, log: bool | None, settings: Mapping[str, Any]
+    cluster: Connection,
+    definition: Definition,
+    old: Plan | None,
+    options: tuple[bool | None, int | None],
+    settings: Mapping[str, Any],
 ) -> tuple[Plan, list[Part]]:
     """With the new parts."""
-    plan = definition.plan(old)
+    plan, (log, lanes) = definition.plan(old), options
+    _note_lanes(definition, plan, old, lanes)
     plan.logs, plan.settings = plan.logs if log is None else log, {"shards": _SHARDS, **plan.settings, **settings}
     new = [it for it in plan.parts if not old or it.number > old.parts_made]
     is_running = old and (old.loaded or any(has_events(cluster, old, it) for it in old.streams))
@@ -212,6 +245,7 @@ def deploy(
     definition: Definition,
     history: History | None,
     log: bool | None,
+    lanes: int | None,
     reset: bool,
     settings: Mapping[str, Any],
 ) -> None:
@@ -219,7 +253,7 @@ def deploy(
         raise TypeError(f"unexpected keyword argument '{name}'")
     old = _existing(cluster, definition.name)
     old = None if reset else old
-    plan, new = _planned(cluster, definition, old, log, settings)
+    plan, new = _planned(cluster, definition, old, (log, lanes), settings)
     retiring = [it for it in (old.parts if old else ()) if all(it.number != kept.number for kept in plan.parts)]
     classes = _classes(definition, plan, new, retiring)
     _check_compiles(classes, new)

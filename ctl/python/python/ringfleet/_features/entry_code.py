@@ -1,6 +1,6 @@
-"""Writes the entry. Any of its actors checks an event and passes it to the actor 0, which sends it on to all parts.
+"""Writes the entry. Any of its actors checks an event and passes it to that of its lane, which sends it on to all parts.
 
-So all parts get the events in one order. A user's function that fails does so before any part has heard of the event,
+So all parts get a lane's events in one order. A user's function that fails does so before any part has heard of the event,
 and a handler sends all its messages or none.
 """
 
@@ -58,13 +58,21 @@ def _unix_ms(schema: Schema) -> str:
     return f"round({time} * 1e6) // 1000" if schema.unit == "s" else f"{time} // {10**6 // NANOS[schema.unit]}"
 
 
-def _key(schema: Schema, columns: list[str]) -> tuple[str, str]:
-    """The condition that an event has the key, and its hash."""
-    values = {f"e.{schema.fields[it]}": capacity(schema.columns[it]) for it in columns}
+def _key(kinds: Mapping[str, str]) -> tuple[str, str]:
+    """The condition that an event has a key, and its hash, from the source and the type of each column."""
+    values = {source: capacity(kind) for source, kind in kinds.items()}
     exists = " and ".join(f"{it} is not None" + f" and {it} != ''" * bool(is_text) for it, is_text in values.items())
     if len(values) > 1:
         return exists, f"rf.key_hash(({', '.join(values)}))"
     return exists, f"{'steps.text_key' if any(values.values()) else 'rf.key_hash'}({', '.join(values)})"
+
+
+def choose_lane(plan: Plan, stream: str, target: str, values: Mapping[str, str]) -> list[str]:
+    """The source that sets a variable to the lane of an event with these values."""
+    if (column := plan.lane_columns.get(stream)) is None:
+        return [f"{target} = 0"]
+    exists, key = _key({values[column]: plan.streams[stream].columns[column]})
+    return [f"{target} = steps.lane_of({key}, {plan.lanes}) if {exists} else 0"]
 
 
 class _Stream:
@@ -97,15 +105,16 @@ class _Stream:
         lines += when(
             f"e.{MODE} != steps.TELL", ["asker = ctx.defer_reply()" if self.is_answered else "ctx.reply(Accepted())"]
         )
-        lines += [f"ctx.tell({self.plan.name!a}, 0, Relayed{self.number}(asker, at_ms, e))"]
-        lines += when("ctx.key() != 0", ["ctx.stop()"])
+        lines += choose_lane(self.plan, self.schema.name, "lane", self.values)
+        lines += [f"ctx.tell({self.plan.name!a}, rf.key_hash(lane), Relayed{self.number}(asker, at_ms, e))"]
+        lines += when(f"ctx.key() >= {self.plan.lanes}", ["ctx.stop()"])
         return method(
             f"on_event{self.number}(self, e: {message_names(self.plan)[self.schema.name]}, ctx: rf.Ctx)", lines
         )
 
     def _tell(self, part: Part, columns: list[str], condition: str, mode: str, middle: list[str]) -> list[str]:
-        (exists, key), row = _key(self.schema, columns), f"row{part.number}"
-        lines = [f"{row} = {row_name(part)}(m.at_ms, {mode}, self.tickets)", *middle]
+        (exists, key), row = _key({self.values[it]: self.schema.columns[it] for it in columns}), f"row{part.number}"
+        lines = [f"{row} = {row_name(part)}(m.at_ms, {mode}, ticket)", *middle]
         return when(f"{condition} and {exists}", [*lines, f"ctx.tell({self.plan.set_of(part)!a}, {key}, {row})"])
 
     def relay(self) -> list[str]:
@@ -127,13 +136,14 @@ class _Stream:
                 f"an event of {self.schema.name!r} needs {len(sends)} messages to its keys, and a deployment has room for "
                 f"{SENDS_MAX - 1}; lower the windows' `capacity`, so that several share a state"
             )
-        lines = ["e = m.event", "self.begin_wave()"]
+        lines = ["e = m.event", "self.begin_wave()", *["self.tickets += 1"] * self.is_answered]
+        lines += [f"ticket = self.tickets * {self.plan.lanes} + ctx.key()"]
         lines += [f"is_counted = e.{MODE} != steps.GET and m.at_ms >= {self.loaded.until_ms}"]
         lines += when("is_counted", [f"{clock}.note(m.at_ms)"])
         if self.is_answered:
-            lines += [f"is_answered, parts = is_counted or e.{MODE} != steps.TELL, 0", "self.tickets += 1"]
+            lines += [f"is_answered, parts = is_counted or e.{MODE} != steps.TELL, 0"]
             opened = f"Opened(m.asker, ctx.now_ms(), parts, {pages.number_of(self.plan.reply)}, e)"
-            sends.append(when("is_answered", [f"ctx.tell({self.plan.answer_set!a}, self.tickets, {opened})"]))
+            sends.append(when("is_answered", [f"ctx.tell({self.plan.answer_set!a}, ticket, {opened})"]))
         lines += [line for send in sends for line in send]
         return method(f"on_relayed{self.number}(self, m: Relayed{self.number}, ctx: rf.Ctx)", lines)
 
@@ -175,7 +185,7 @@ def write_actor(
         lines += writer.check(check, max_ahead_ms) + writer.relay()
     # A status takes the way of the events, so that it follows those before it.
     status = when(
-        "not m.is_relayed", [f"ctx.tell({plan.name!a}, 0, Status(m.stream, ctx.defer_reply(), True))", "return"]
+        "not m.is_relayed", [f"ctx.tell({plan.name!a}, ctx.key(), Status(m.stream, ctx.defer_reply(), True))", "return"]
     )
     status += ["self.begin_wave()"]
     for it in numbers:

@@ -327,6 +327,7 @@ class Features:
         *,
         until: Time | Mapping[Any, Time] | None = None,
         log: bool | None = None,
+        lanes: int | None = None,
         reset: bool = False,
         on_skip: OnSkip = None,
         **settings: Any,
@@ -343,6 +344,9 @@ class Features:
             until: Where a first history ends, for all streams or by stream. Earlier live events then count nowhere, so
                 that a source may repeat the history. By default all of the history counts, and every live event.
             log: Whether to keep all that is served for [`log`][ringfleet.LiveFeatures.log]; by default as before, or not.
+            lanes: How many actors put the events in order, each on one core; by default 1, or as before. With several,
+                the key of the first feature chooses an event's lane, and only one caller's events of one value of that
+                key keep their order. Under other keys they may then differ from the training set.
             reset: Delete what is deployed first, which allows any change.
             on_skip: As for `training_set`.
             **settings: `shards`, by default 16, `workers`, `placement`, `recovery` and `expire_after` among the
@@ -363,7 +367,7 @@ class Features:
         if history is None and until is not None:
             raise InvalidError("`until` is the end of a `history`")
         given = None if history is None else History.of(self._definition, history, until, on_skip)
-        deployment.deploy(cluster, self._definition, given, log, reset, settings)
+        deployment.deploy(cluster, self._definition, given, log, lanes, reset, settings)
         return self.connect(cluster)
 
     def skew(

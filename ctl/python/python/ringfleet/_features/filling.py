@@ -1,6 +1,6 @@
 """Gives parts their history: all of it to a stream's first ones, and to later ones what they have missed.
 
-The entry notes each stream's *cut* when a wave of parts begins: its latest time, and how many events had that time. The
+Each lane notes each stream's *cut* when a wave of parts begins: its latest time, and how many events had that time. The
 parts count live from there, so the history gives them the rows before that time, and so many of that time.
 """
 
@@ -8,28 +8,33 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from .. import _history
 from .._errors import InvalidError
 from .._progress import metered
 from .._reading import Reading
 from .._rows import account
-from .batches import Spool, batch_of, columns_of, is_in_memory, reader_of
+from .batches import batch_of, columns_of, is_in_memory, reader_of
 from .cleaning import OnSkip, Source
+from .computing import Step
 from .definition import Definition, stream_name
+from .entry_code import choose_lane
 from .part_code import row_name
 from .plan import Loaded, Part, Plan
-from .prepared import NANOS, Prepared, compare_times, key_form, key_names, keyed_rows
-from .status import clock_of
+from .prepared import NANOS, OWN, Prepared, compare_times, key_form, key_names, keyed_rows
+from .status import clocks_of
 from .steps import COUNT, PAST
 
 if TYPE_CHECKING:
     from .._blocking import Connection
 
 _MEMORY_MIB = 32
+_LANE = f"{OWN}lane"
+# The latest time of some rows, and how many have it.
+_End: TypeAlias = tuple[int, int]
 
 
 @dataclass(frozen=True)
@@ -67,33 +72,41 @@ class History:
                 )
 
 
-def _times_ms(batch: Any) -> Any:
-    return batch[NANOS].cast("int64").to_numpy() // 10**6
-
-
-def _before(prepared: Prepared, end_ms: int, ties: int) -> Iterator[Any]:
-    """The rows before a time, and the first so many of that time."""
+def _times_and_lanes(batch: Any) -> tuple[Any, Any]:
     import numpy
 
+    lanes = batch[_LANE].to_numpy() if _LANE in batch.schema.names else numpy.zeros(len(batch), "int64")
+    return batch[NANOS].cast("int64").to_numpy() // 10**6, lanes
+
+
+def _before(prepared: Prepared, ends: list[_End]) -> Iterator[Any]:
+    """Each lane's rows before its end, and the first so many of that time."""
+    import numpy
+
+    ends_ms, ties = numpy.array(ends).T
     for batch in prepared.rows:
-        times = _times_ms(batch)
-        is_kept, tied = times < end_ms, numpy.flatnonzero(times == end_ms)[:ties]
-        is_kept[tied], ties = True, ties - len(tied)
+        times, lanes = _times_and_lanes(batch)
+        is_kept, tied = times < ends_ms[lanes], numpy.flatnonzero(times == ends_ms[lanes])
+        for lane in numpy.unique(lanes[tied]):
+            own = tied[lanes[tied] == lane][: ties[lane]]
+            is_kept[own], ties[lane] = True, ties[lane] - len(own)
         yield batch if is_kept.all() else batch.filter(is_kept)
 
 
-def _end(batches: Spool | Iterator[Any]) -> tuple[int, int]:
-    """The latest time, and its number of rows."""
-    latest_ms = ties = 0
-    for times in (_times_ms(it) for it in batches if len(it)):
-        if times.max() > latest_ms:
-            latest_ms, ties = int(times.max()), 0
-        ties += int((times == latest_ms).sum())
-    return latest_ms, ties
+def _ends(batches: Iterable[Any], count: int) -> list[_End]:
+    """Those of so many lanes."""
+    import numpy
+
+    latest, ties = numpy.zeros((2, count), "int64")
+    for times, lanes in map(_times_and_lanes, batches):
+        before = latest.copy()
+        numpy.maximum.at(latest, lanes, times)
+        ties = ties * (latest == before) + numpy.bincount(lanes[times == latest[lanes]], minlength=count)
+    return list(zip(latest.tolist(), ties.tolist(), strict=True))
 
 
-def _cut(clock: Mapping[str, int], loaded: Loaded) -> tuple[int, int]:
-    ends = [(clock["cut_ms"], clock["cut_ties"]), (loaded.latest_ms, loaded.ties)]
+def _cut(clock: Mapping[str, int], loaded: Loaded, lane: int) -> _End:
+    ends = [(clock["cut_ms"], clock["cut_ties"]), (loaded.latest_ms, loaded.ties[lane] if loaded.ties else 0)]
     return max(ends)[0], sum(ties for end_ms, ties in ends if end_ms == max(ends)[0])
 
 
@@ -103,11 +116,14 @@ def _shown(time_ms: int) -> str:
     return f"{numpy.datetime64(time_ms, 'ms')} UTC"
 
 
-def _prepared(definition: Definition, name: str, parts: list[Part], history: History) -> Prepared:
+def _prepared(definition: Definition, plan: Plan, name: str, parts: list[Part], history: History) -> Prepared:
     stream, ahead_ms = definition.streams[name], definition.max_ahead_ms
     source, keys = Source(history.rows[name], stream._schema), [it for part in parts for it in part.by]
     room = float("inf") if is_in_memory(source.data) else _MEMORY_MIB << 20
-    prepared = Prepared(source, definition.inputs(name).values(), stream._check, keys, room)
+    lane = []
+    if column := plan.lane_columns.get(name):
+        lane = [Step(_LANE, "int", [column], lambda _, target, values: choose_lane(plan, name, target, values))]
+    prepared = Prepared(source, definition.inputs(name).values(), stream._check, keys, room, more=lane)
     for _ in prepared.read(
         history.on_skip, before_nanos=None if ahead_ms is None else time.time_ns() + ahead_ms * 10**6
     ):
@@ -115,7 +131,7 @@ def _prepared(definition: Definition, name: str, parts: list[Part], history: His
     return prepared
 
 
-def _warm(cluster: Connection, plan: Plan, part: Part, prepared: Prepared, end: tuple[int, int]) -> None:
+def _warm(cluster: Connection, plan: Plan, part: Part, prepared: Prepared, ends: list[_End]) -> None:
     from pyarrow import compute
 
     def with_order(batch: Any) -> Any:
@@ -124,7 +140,7 @@ def _warm(cluster: Connection, plan: Plan, part: Part, prepared: Prepared, end: 
         order = compute.divide(batch["at_ms"].cast("int64"), 1000).cast(batch["at_ms"].type)
         return batch_of(columns_of(batch) | {"ticket": order})
 
-    rows = map(with_order, keyed_rows(_before(prepared, *end), part, part.by, COUNT | PAST))
+    rows = map(with_order, keyed_rows(_before(prepared, ends), part, part.by, COUNT | PAST))
     reading = Reading(row_name(part), reader_of(rows), key_names(part), {"units": {"ticket": "ms"}})
     settings = _history.settings(key_form(prepared, part.by), "ticket", None, _MEMORY_MIB)
     with metered(None) as meter:
@@ -140,23 +156,26 @@ def fill(
     prepared, ends = {}, {}
     for name in dict.fromkeys(it.stream for it in parts if it.stream in history.rows):
         own = [it for it in parts if it.stream == name]
-        rows = prepared[name] = _prepared(definition, name, own, history)
-        clock = clock_of(cluster, plan, name) if is_served else defaultdict(int)
-        ends[name] = _cut(clock, plan.loaded.get(name, Loaded()))
-        if ends[name][1] and any(it.is_pending for it in own):
-            if _end(rows.rows) < ends[name] and not history.accept_gap:
+        rows = prepared[name] = _prepared(definition, plan, name, own, history)
+        clocks = clocks_of(cluster, plan, name) if is_served else [defaultdict[str, int](int)] * plan.lanes
+        cuts = ends[name] = [_cut(it, plan.loaded.get(name, Loaded()), lane) for lane, it in enumerate(clocks)]
+        if any(ties for _, ties in cuts) and any(it.is_pending for it in own):
+            missed = [cut for cut, end in zip(cuts, _ends(rows.rows, plan.lanes), strict=True) if cut[1] and end < cut]
+            if missed and not history.accept_gap:
                 return (
-                    f"the new features count the events of {name!r} from {_shown(ends[name][0])} on, and its history lacks "
+                    f"the new features count the events of {name!r} from {_shown(max(missed)[0])} on, and its history lacks "
                     "some before that; call `warm` when it has them all, or with accept_gap=True"
                 )
             continue
-        ends[name] = _end(_before(rows, history.until.get(name, 2**62), 0))
-        if clock["ties"] and ends[name][1] and ends[name][0] >= clock["first_ms"]:
+        ends[name] = _ends(_before(rows, [(history.until.get(name, 2**62), 0)] * plan.lanes), plan.lanes)
+        (latest_ms, is_filled), firsts = max(ends[name]), [it["first_ms"] for it in clocks if it["ties"]]
+        if is_filled and firsts and latest_ms >= min(firsts):
             return (
-                f"events of {name!r} have been sent from {_shown(clock['first_ms'])} on, which its history might repeat; "
+                f"events of {name!r} have been sent from {_shown(min(firsts))} on, which its history might repeat; "
                 "end that with `until`, or deploy with reset=True"
             )
-        plan.loaded[name] = Loaded(*ends[name], history.until.get(name, 0))
+        ties = [count if end_ms == latest_ms else 0 for end_ms, count in ends[name]]
+        plan.loaded[name] = Loaded(latest_ms, ties, history.until.get(name, 0))
     compare_times({repr(name): it for name, it in prepared.items()})
     for part in parts:
         if part.stream in prepared:

@@ -7,6 +7,7 @@ import numbers
 import re
 import time as clock
 import warnings
+import zlib
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, final
@@ -47,6 +48,8 @@ def _value(value: Any, kind: str, unit: str | None) -> object:
             return as_text(value)
         except ValueError:
             raise InvalidError(f"the event has {value!r} for a text") from None
+    if kind == "int" and isinstance(value, numbers.Real) and value % 1 == 0:
+        return int(value)  # type: ignore[call-overload]
     if kind in ("seconds", "ticks") and not isinstance(value, int | float | None):
         import pyarrow
 
@@ -64,27 +67,45 @@ def _cell(value: Any) -> object:
     return value if isinstance(value, int | float | str | None) else field(value)
 
 
+def _check_columns(event: Mapping[str, Any], required: list[str]) -> None:
+    if not hasattr(event, "keys"):
+        raise InvalidError(f"an event is a dict of its columns, not {type(event).__name__}")
+    for name in (it for it in required if it not in event):
+        raise InvalidError(f"the event has no {name!r}; pass None for a null")
+
+
 def _why_bad(error: str) -> str | None:
     """None unless the text is that of a handler's fault."""
     fault = re.search(r"handler_failed \((?:its code (\d+)|(.*?))\)(.*)", error)
     return fault and CAUSES.get(int(fault[1] or 0), f"a function fails with {fault[2]}{fault[3]}")
 
 
-def _messages(rows: Rows, schema: Schema, mode: int) -> dict[str, Any]:
+def _entry_key(value: object, lanes: int) -> int:
+    """The actor that checks an event, by the column that chooses its lane. One value's events stay in order."""
+    return (
+        zlib.crc32(value.encode()) % lanes if isinstance(value, str) else value % lanes if isinstance(value, int) else 0
+    )
+
+
+def _messages(rows: Rows, plan: Plan, schema: Schema, mode: int) -> dict[str, Any]:
     import numpy
     import pyarrow
 
-    own = {_KEY: numpy.zeros(len(rows.nanos), "uint64"), MODE: numpy.full(len(rows.nanos), mode, "uint8")}
-    return {name: pyarrow.array(it) for name, it in own.items()} | {
-        schema.fields[name]: it for name, it in rows.columns.items()
-    }
+    keys = pyarrow.array(numpy.zeros(len(rows.nanos), "uint64"))
+    if column := plan.lane_columns.get(schema.name):
+        values = rows.columns[column].dictionary_encode(null_encoding="encode")
+        keys = pyarrow.array([_entry_key(it, plan.lanes) for it in values.dictionary.to_pylist()], keys.type).take(
+            values.indices
+        )
+    own = {_KEY: keys, MODE: pyarrow.array(numpy.full(len(rows.nanos), mode, "uint8"))}
+    return own | {schema.fields[name]: it for name, it in rows.columns.items()}
 
 
 @final
 class LiveFeatures:
     """Features in a cluster, from [`Features.deploy`][ringfleet.Features.deploy] or `Features.connect`.
 
-    All events take effect in one order, that of their arrival, under every key. So those that one caller sends in the
+    With one lane, all events take effect in one order, that of their arrival, under every key. So those that one caller sends in the
     order of their times get exactly the features of a training set. Threads may share this object.
 
     An event is bad if a value does not fit its column, if its time is before 1970 or beyond `max_ahead`, if it fails
@@ -108,8 +129,8 @@ class LiveFeatures:
         ({'spent': 190.0}, [190.0])
         >>> len(live.log()), len(live.skipped()), len(live.unanswered())
         (5, 0, 0)
-        >>> live.route()
-        '/v1/sets/served/actors/0/ask/paid'
+        >>> live.pending, live.route()
+        ([], '/v1/sets/served/actors/0/ask/paid')
         >>> manifests = live.connectors({"brokers": ["kafka:9093"]}, sources={paid: "payments"}, answers="scores")
         >>> live.delete()
     """
@@ -123,11 +144,8 @@ class LiveFeatures:
 
     def _reload(self) -> Plan:
         plan = deployed_plan(self._cluster, self.name)
-        self._plan, self._messages, self._names = (
-            plan,
-            message_names(plan),
-            {it: name for name, it in plan.outputs().items()},
-        )
+        self._messages, self._names = message_names(plan), {it: name for name, it in plan.outputs().items()}
+        self._plan = plan
         return plan
 
     def _schema(self, stream: FeatureStream | str | None) -> Schema:
@@ -137,15 +155,14 @@ class LiveFeatures:
         return self._plan.streams[name]
 
     def _ask(self, schema: Schema, event: Mapping[str, Any], required: list[str], mode: int) -> dict[str, Any]:
-        if not hasattr(event, "keys"):
-            raise InvalidError(f"an event is a dict of its columns, not {type(event).__name__}")
-        for name in (it for it in required if it not in event):
-            raise InvalidError(f"the event has no {name!r}; pass None for a null")
+        _check_columns(event, required)
         fields = {
             schema.fields[it]: _value(event[it], schema.columns[it], schema.unit) for it in schema.used if it in event
         }
+        column = self._plan.lane_columns.get(schema.name)
+        key = _entry_key(fields.get(schema.fields[column]), self._plan.lanes) if column else 0
         try:
-            reply = self._cluster.ask(self.name, 0, self._messages[schema.name], fields | {MODE: mode})
+            reply = self._cluster.ask(self.name, key, self._messages[schema.name], fields | {MODE: mode})
         except ActorError as error:
             raise (
                 InvalidError(f"the event is skipped: {cause}") if (cause := _why_bad(str(error))) else error
@@ -170,7 +187,7 @@ class LiveFeatures:
         return {names.get(name, name): it for name, it in found.items()}
 
     def ask(self, event: Mapping[str, Any]) -> dict[str, Any]:
-        """Counts an event of the answered stream, and returns its features and score.
+        """Returns the features and score of an event of the answered stream, and counts it.
 
         Args:
             event: A value or None for each column. Other entries are ignored.
@@ -248,7 +265,7 @@ class LiveFeatures:
         schema, count, tables = self._schema(None), 0, []
         source, skips = Source(rows, schema), Skips(schema.name, on_skip)
         for read in source.read(schema.used):
-            batch, places = batch_of(_messages(read, schema, ASK)), numpy.flatnonzero(read.is_good)
+            batch, places = batch_of(_messages(read, self._plan, schema, ASK)), numpy.flatnonzero(read.is_good)
             step, parts = _ASKED_ROWS // len(self._plan.reply), []
             for start in range(0, len(batch), step):
                 columns, failures = self._ask_batch(batch.slice(start, step), schema)
@@ -267,7 +284,9 @@ class LiveFeatures:
             skips.add(read.first_row, read.bad)
             count += len(read.whole)
         skips.end(count)
-        fields, columns = self._reload().outputs(), columns_of(answers.stacked(tables))
+        columns = columns_of(answers.stacked(tables))
+        is_known = all(it.startswith("_") or it.partition(".")[0] in self._names for it in columns)
+        fields = (self._plan if is_known else self._reload()).outputs()
         if len(columns) == 1:
             columns = {it: pyarrow.nulls(count, pyarrow.float64()) for it in fields.values()}
         return as_table(pyarrow.table(answers.named(columns, fields)), source.index)
@@ -306,7 +325,8 @@ class LiveFeatures:
 
         schema, count = self._schema(stream), 0
         if isinstance(rows, Mapping):
-            rows = pyarrow.table({it: [_cell(rows[it])] for it in schema.used if it in rows})
+            _check_columns(rows, schema.used)
+            rows = pyarrow.table({it: [_cell(rows[it])] for it in schema.used})
         source, skips, message = Source(rows, schema), Skips(schema.name, on_skip), self._messages[schema.name]
 
         def batches() -> Iterator[Any]:
@@ -316,7 +336,8 @@ class LiveFeatures:
                 count += len(read.whole)
                 positions = first_position + read.first_row + numpy.flatnonzero(read.is_good)
                 yield batch_of(
-                    _messages(read, schema, TELL) | ({_POSITION: pyarrow.array(positions)} if producer else {})
+                    _messages(read, self._plan, schema, TELL)
+                    | ({_POSITION: pyarrow.array(positions)} if producer else {})
                 )
 
         if producer is None:
@@ -430,7 +451,8 @@ class LiveFeatures:
         """Returns the path of the gateway to which an event is posted as JSON.
 
         The `fields` of the response are its features and score. In both, a name that is no Python identifier has `_`
-        for its other characters. An absent column is null.
+        for its other characters. An absent column is null. With several lanes, any other key than `0` in the path
+        spreads the checking of events too.
 
         Args:
             stream: By default the answered one.
@@ -455,7 +477,8 @@ class LiveFeatures:
         Args:
             kafka: A connector's `kafka`, without the topic.
             sources: The Kafka topic of each stream or table. A record that does not parse goes to that name with
-                `.dead`. Instead of a topic, a dict has `topic` and more fields of the source, such as `format`.
+                `.dead`. Instead of a topic, a dict has `topic` and more fields of the source, such as `format`, or
+                with several lanes a `key`, which spreads the checking of events too.
             answers: The Kafka topic for the answers, or likewise a dict with fields of the sink.
 
         Raises:

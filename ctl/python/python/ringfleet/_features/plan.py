@@ -54,10 +54,10 @@ class Scoring:
 
 @dataclass
 class Loaded:
-    """Where a stream's history has ended: its latest time, the rows of that time, and where live events begin."""
+    """Where a stream's history has ended: its latest time, each lane's rows of that time, and where live events begin."""
 
     latest_ms: int = 0
-    ties: int = 0
+    ties: list[int] = field(default_factory=list)
     until_ms: int = 0
 
 
@@ -67,7 +67,7 @@ class Plan:
 
     `features` maps each name to its signature, which is empty for a derived one. Each `wave` of new parts begins at its
     own point of the streams, and the features that are `waiting` are missing until it is filled. `reply` is the layout
-    of the answers that the entry asks for.
+    of the answers that the entry asks for. With several `lanes`, a stream's column in `lane_columns` chooses an event's.
     """
 
     name: str
@@ -80,6 +80,8 @@ class Plan:
     waiting: list[str] = field(default_factory=list)
     loaded: dict[str, Loaded] = field(default_factory=dict)
     scoring: Scoring | None = None
+    lanes: int = 1
+    lane_columns: dict[str, str] = field(default_factory=dict)
     logs: bool = False
     publishes: bool = True
     reply: Pages = field(default_factory=list)

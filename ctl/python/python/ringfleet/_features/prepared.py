@@ -40,7 +40,7 @@ def _plain(given: Input, rows: Rows) -> Any:
 
 
 class Prepared:
-    """The good rows of a source, with its `columns`, its times, and each input under its signature."""
+    """The good rows of a source, with its `columns`, its times, each input under its signature, and `more` results."""
 
     def __init__(
         self,
@@ -50,6 +50,7 @@ class Prepared:
         columns: Sequence[str],
         memory_bytes: float,
         name: str | None = None,
+        more: Sequence[Step] = (),
     ) -> None:
         self.source, self.rows, self.name = source, Spool(memory_bytes), name or source.schema.name
         self.first_nanos, self.last_nanos, self.zones = 2**63, -1, set[bool]()
@@ -66,9 +67,11 @@ class Prepared:
             Step(OWN + it.signature, it.type, it.reads(), partial(assign, it)) for it in self._inputs if not it.is_plain
         ]
         steps += [Step(_PASSES, "flag", check.reads(kinds), partial(passes, check))] if check else []
+        steps += more
         self._steps = Steps(steps, kinds)
         self._reads = [*self._columns, *(name for it in steps for name in it.reads)]
         self._reads += [name for it in self._inputs for name in it.reads()]
+        self._columns += [it.name for it in more]
 
     def read(self, on_skip: OnSkip, *, is_whole: bool = False, before_nanos: int | None = None) -> Iterator[Rows]:
         """Adds each batch to `rows`. Those from `before_nanos` on are bad."""
@@ -84,9 +87,8 @@ class Prepared:
             if before_nanos is not None:
                 causes |= dict.fromkeys(numpy.flatnonzero(rows.nanos >= before_nanos).tolist(), CAUSES[TOO_FAR_AHEAD])
             rows.drop(causes)
-            kept = {NANOS: pyarrow.array(rows.nanos, pyarrow.timestamp("ns"))} | {
-                it: rows.columns[it] for it in self._columns
-            }
+            kept = {it: rows.columns[it] for it in self._columns}
+            kept[NANOS] = pyarrow.array(rows.nanos, pyarrow.timestamp("ns"))
             for it in self._inputs:
                 name = OWN + it.signature
                 kept |= {name: _plain(it, rows)} if it.is_plain else picked(rows.columns, name, name)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any
 
-from .._errors import RefusedError
 from .plan import Plan
 
 if TYPE_CHECKING:
@@ -27,12 +26,11 @@ def deployed_plan(cluster: Connection, name: str) -> Plan:
             return Plan.from_json("".join(it["text"] for it in pages))
 
 
-def clock_of(cluster: Connection, plan: Plan, stream: str) -> dict[str, Any]:
-    """It follows the events that the entry has got."""
-    if stream not in plan.streams:
-        raise RefusedError(f"{stream!r} is not deployed")
-    return cluster.ask(plan.name, 0, "Status", {"stream": plan.number_of(stream)}).fields
+def clocks_of(cluster: Connection, plan: Plan, stream: str) -> list[dict[str, Any]]:
+    """That of each lane. It follows the events that the lane has got."""
+    asked = {"stream": plan.number_of(stream)}
+    return [cluster.ask(plan.name, lane, "Status", asked).fields for lane in range(plan.lanes)]
 
 
 def has_events(cluster: Connection, plan: Plan, stream: str) -> bool:
-    return stream in plan.streams and clock_of(cluster, plan, stream)["ties"] > 0
+    return any(it["ties"] for it in clocks_of(cluster, plan, stream))

@@ -39,6 +39,10 @@ def text_key(text: str) -> int:
     return key_hash("=" + text) if text.startswith("0x") and len(text) == 18 else key_hash(text)
 
 
+def lane_of(hashed: int, lanes: int) -> int:
+    return (((hashed * 0x9E37_79B9_7F4A_7C15) & 0xFFFF_FFFF_FFFF_FFFF) >> 32) % lanes
+
+
 def text_item(text: str | None) -> int | None:
     # The prefix keeps a text that is empty or spells a hash apart.
     return None if text is None else key_hash("=" + text)
