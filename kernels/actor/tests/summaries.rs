@@ -72,17 +72,18 @@ impl Spans {
 
 /// Runs 2,000 events that are out of order through native code, the interpreter and `on_host`, and compares the states.
 fn compare(ty: &'static TypeDescriptor, mut on_host: impl FnMut(&mut [u8], u64, f64)) {
-    let loaded = Loaded::new(&package::of(ty).unwrap().to_bytes(), interpret).unwrap();
+    let loaded = Loaded::new(&package::of(ty).expect("a package").to_bytes(), interpret).expect("it loads");
     let (mut native, mut interpreted, mut host) = (StateSlot::new(ty), StateSlot::new(ty), vec![0; ty.state_bytes]);
     let me = ActorId::new(SetId(1), 7);
     for step in 0..2000_u64 {
         let (at_ms, value) = (step + step * 7919 % 90, (step * 104_729 % 1801) as f64 / 10.0 - 60.0);
         let bytes = Event { at_ms, value }.raw();
-        let message = Envelope::new(me, me, Event::DESCRIPTOR.kind, Flags::NONE, bytemuck::bytes_of(&bytes)).unwrap();
+        let message =
+            Envelope::new(me, me, Event::DESCRIPTOR.kind, Flags::NONE, bytemuck::bytes_of(&bytes)).expect("it fits");
         let (mut sends, mut draws) = (SendBuffer::new(), ringfleet_abi::Draws::new(0));
         let mut ctx = Ctx::new(me, &message, Hlc(0), &mut sends, &mut draws);
-        (ty.handle)(native.bytes_mut(), &message, &mut ctx).unwrap();
-        loaded.handle(interpreted.bytes_mut(), &message, &mut ctx).unwrap();
+        (ty.handle)(native.bytes_mut(), &message, &mut ctx).expect("no fault");
+        loaded.handle(interpreted.bytes_mut(), &message, &mut ctx).expect("no fault");
         on_host(&mut host, at_ms, value);
         assert_eq!(native.bytes_mut()[..host.len()], host, "step {step}");
         assert_eq!(interpreted.bytes_mut()[..host.len()], host, "step {step}");

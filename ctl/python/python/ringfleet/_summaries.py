@@ -84,7 +84,6 @@ class Summary:
     def _call(self, method: str, arguments: list[int], gives: str | type) -> Any:
         """Runs a native method. `gives` is the annotation of its result, or the class if that is a record."""
         self._state, words = _native.summary_call(self._type.name, self._state, method, arguments)
-        words = words if isinstance(words, list) else [words]
         if isinstance(gives, str):
             return _value_of(words[0], gives)
         return gives(*(_value_of(bits, str(it.type)) for bits, it in zip(words, dataclasses.fields(gives), strict=True)))
