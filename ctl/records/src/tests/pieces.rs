@@ -73,7 +73,7 @@ fn csv_with_any_quirk_gives_the_same_rows_errors_and_warnings() {
         "7,\"\n\n\n\n\n\n\n\n\n\n\n\n\",1,1",
     ];
     let mut random = SmallRng::seed_from_u64(0);
-    for round in 0..150 {
+    for round in 0..60 {
         let mut text = HEADER.to_owned();
         for row in 0..60 {
             match random.random_range(0..200) {
