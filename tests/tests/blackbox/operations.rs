@@ -51,6 +51,7 @@ async fn metric(cluster: &TestCluster, process: &str, name: &str, labels: &[(&st
 #[test]
 fn metrics_count_the_messages_of_each_set_and_time_them() {
     run(async |env| -> Result<()> {
+        let started = env.now();
         let cluster = TestCluster::start(&env, BINARY, |config| {
             smallest(config);
             config.node_args = vec!["--metrics-detail=device".to_owned()];
@@ -84,6 +85,9 @@ fn metrics_count_the_messages_of_each_set_and_time_them() {
         }
         let timed = metric(&cluster, "n1", "ringfleet_ask_duration_seconds_sum", &[]).await?;
         ensure!(timed > 0.0 && timed < asking, "{timed} s of {asking} s");
+        let busy = metric(&cluster, "n1", "ringfleet_agent_loop_busy_seconds_total", &[]).await?;
+        let running = (env.now() - started).as_secs_f64();
+        ensure!(busy > 0.0 && busy < running, "{busy} s of {running} s");
         ensure!(page(&cluster, "n1", "/metrics?detail=worker").await?.contains("worker=\"1\""));
         ensure!(page(&cluster, "n1", "/metrics?detail=x").await.is_err_and(|error| error.to_string().contains("400")));
         ensure!(metric(&cluster, "c1", "ringfleet_coordinator_commit_duration_seconds_count", &[]).await? >= 4.0);
