@@ -24,6 +24,7 @@ impl Fleet {
         if !self.group().cutting {
             self.ask_for_checkpoint();
         }
+        assert!(self.group().cutting, "{:?}, held by {:?}", self.info(), self.holders());
         self.finish_cut(0);
         self.details(self.incarnation(1)).packed_journal
     }
