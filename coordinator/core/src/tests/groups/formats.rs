@@ -57,6 +57,9 @@ fn long_runs_wait_for_rules_5_on_every_node_and_then_keep_older_nodes_from_the_g
         fleet.cluster.plain(CommandBody::SetRules { rules });
         (1..).zip(implemented).for_each(|(node, implemented)| fleet.join_with_formats(node, true, implemented));
         fleet.cluster.create(durable("s", Durability::Journal));
+        if rules >= crate::Rules::V5 {
+            fleet.run(PlacementCommand::Routed { up_to: 1 });
+        }
         fleet
     };
     let has_long_runs =
