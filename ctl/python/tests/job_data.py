@@ -40,7 +40,7 @@ def payments(customers=5000, days=183, seed=0, step_s=1):
 
 def handbook_by_pandas(payments):
     """The rows are in order of time. A payment sees itself, and the earlier rows of its own time."""
-    found = {"amount": payments.amount, "is_weekend": payments["at"].dt.weekday >= 5}
+    found = {"amount": payments.amount, "is_weekend": payments["at"].dt.day_of_week >= 5}
     found["is_night"] = payments["at"].dt.hour <= 6
 
     def totals(key, column, all_days):

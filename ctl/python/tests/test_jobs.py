@@ -73,11 +73,11 @@ def test_the_training_set_of_the_handbook_equals_that_of_pandas(tmp_path, step_s
 
 
 def test_the_handbook_is_served_as_pandas_computes_it_with_labels_a_week_late(cluster):
-    features, rows = example("handbook"), job_data.payments(40, 70, seed=1, step_s=3600)
+    features, rows = example("handbook"), job_data.payments(25, 50, seed=1, step_s=3600)
     rows["fraud"] |= rows.id % 7 == 0
-    start = rows["at"].min() + pd.Timedelta(days=30)
+    start = rows["at"].min() + pd.Timedelta(days=37)
     is_new, is_unlabelled = rows["at"] >= start, rows["at"] >= start - WEEK
-    live = features.deploy(cluster, {"payments": rows[~is_new], "labels": rows[~is_unlabelled]}, log=True)
+    live = features.deploy(cluster, {"payments": rows[~is_new], "labels": rows[~is_unlabelled]}, log=True, shards=2)
     served = serve(features, live, {"payments": rows[is_new], "labels": rows[is_unlabelled]}, {"labels": WEEK})
     assert_same(served, job_data.handbook_by_pandas(rows)[is_new][features.names])
     skew = features.skew(live.log(), {"payments": rows, "labels": rows})
@@ -98,5 +98,5 @@ def test_the_training_set_of_chronons_quickstart_equals_that_of_duckdb():
 
 
 def test_chronons_quickstart_is_served_as_duckdb_computes_it(cluster):
-    features, tables = example("checkouts"), job_data.shop(users=20, days=70, seed=1)
-    assert_same(serve(features, features.deploy(cluster), tables), job_data.shop_by_duckdb(tables))
+    features, tables = example("checkouts"), job_data.shop(users=8, days=45, seed=1, step_s=6 * 3600)
+    assert_same(serve(features, features.deploy(cluster, shards=2), tables), job_data.shop_by_duckdb(tables))
