@@ -14,6 +14,7 @@ import pytest
 import ringfleet as rf
 from feature_cases import HOUR, START, assert_same, expected, rows, shop, wide
 from pyarrow import parquet
+from ringfleet._features.functions import Function
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
@@ -266,6 +267,55 @@ def test_a_column_of_a_long_csv_file_may_change_its_type(tmp_path: Path) -> None
     (tmp_path / "a.csv").write_text("\n".join(lines))
     got = spending().training_set(tmp_path / "a.csv")
     assert [column(got, it)[-2:] for it in ("count", "note", "sum")] == [[1, 1.5], [None, "late"], [None, 1]]
+
+
+@pytest.mark.parametrize(
+    ("name", "head", "good", "bad"),
+    [
+        ("a.csv", ["at_ms,card,amount", ""], "1,7,1", ["1,7", "1,7,1,1"]),
+        ("a.jsonl", [""], '{"at_ms": 1, "card": 7, "amount": 1}', ['{"at_ms": 1, "ca', "[]"]),
+    ],
+)
+def test_a_malformed_line_is_a_bad_row(tmp_path: Path, name: str, head: list, good: str, bad: list) -> None:
+    (tmp_path / name).write_text("\n".join([*head, bad[0], good, *bad, good, bad[1]]))
+    skipped = []
+    assert column(spending("at_ms").training_set(tmp_path / name, on_skip=skipped.append)) == [
+        None,
+        1,
+        None,
+        None,
+        2,
+        None,
+    ]
+    assert [it["row"] for it in skipped] == [0, 2, 3, 5]
+
+
+def test_a_value_that_no_feature_reads_makes_an_event_bad_as_in_a_cluster() -> None:
+    f, frame = rf.Features("unread"), three(note=["a", "x" * 63, "b"], at=START)
+    f["sum"] = f.stream("paid", time="at", schema=frame).groupby("card").rolling("1h").sum("amount")
+    with pytest.warns(UserWarning, match="'note' has over 62 bytes"):
+        assert column(f.training_set(frame)) == [1, None, 5]
+    assert column(f.training_set(frame.drop(columns="note"), frame)) == [7, 7, 7]
+
+
+def test_a_function_is_known_by_all_that_it_uses() -> None:
+    def signature(country: str) -> str:
+        class Base:
+            _HOMES = (country,)
+
+        class Rules(Base):
+            @staticmethod
+            def holds(text: str) -> bool:
+                return text in Rules._HOMES
+
+        return Function(lambda row: Rules.holds(row.country) and math.pi > datetime.min.day).signature
+
+    assert signature("DE") == signature("DE") != signature("FR")
+    f, limits = spending(), [1]
+    f["over"] = lambda amount: amount > limits[0]
+    limits[0] = 2
+    with pytest.raises(rf.InvalidError, match="has changed since it was added"):
+        f.training_set(three())
 
 
 def test_no_rows_give_no_rows_or_empty_windows() -> None:

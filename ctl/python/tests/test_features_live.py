@@ -312,6 +312,34 @@ def test_lanes_keep_the_order_of_the_first_key_and_count_once_under_all(cluster:
     live.delete()
 
 
+def test_a_change_that_would_lose_events_or_answers_says_so(cluster: rf.Connection) -> None:
+    f, events = cards("guarded"), sales(30).assign(card=1, tip=2.0)
+    f["half"] = lambda spent: spent / 2
+    f.set_model(fitted(f.training_set(events).to_pandas(), ["half"]))
+    sender = f.deploy(cluster, events[:10], shards=1)
+    new = rf.Features("guarded")
+    card = new.stream("paid", time="at_ms", schema=events.drop(columns="at_ms")).groupby("card")
+    new["spent"], new["tips"] = card.rolling("1d").sum("amount"), card.rolling("1d").sum("tip")
+    new["half"] = lambda spent: spent / 3
+    new.set_model(fitted(new.training_set(events).to_pandas(), ["tips"]))
+    with pytest.raises(rf.RefusedError, match="the model that is serving reads 'half'"):
+        new.deploy(cluster)
+    new.set_model(None)
+    with pytest.warns(UserWarning, match="are missing until"):
+        live = new.deploy(cluster)
+    # A sender from before has the new column, and a late event that the history lacks.
+    sender.send("paid", pd.concat([events[10:], events[:1]]))
+    with pytest.warns(UserWarning) as warned:
+        live.warm(events[::-1])
+    assert "is not sorted" in str(warned[0].message) and "got 10 events of 'paid'" in str(warned[1].message)
+    assert "have counted 11" in str(warned[1].message) and live.get({"card": 1}, time=10**12 + 9000)["tips"] == 60
+    for hours in range(1, 70):
+        new[f"max {hours}"] = card.rolling(f"{hours}h").max("amount")
+    with pytest.raises(rf.RefusedError, match="stop reaching HTTP and Kafka"):
+        new.deploy(cluster)
+    live.delete()
+
+
 def test_one_post_gives_all_features_and_the_score(cluster: rf.Connection, tmp_path: Path) -> None:
     f, address = rf.Features("web"), f"127.0.0.1:{free_port()}"
     paid = f.stream("paid", time="at", schema={"card": int, "shop name": str, "amount": float})

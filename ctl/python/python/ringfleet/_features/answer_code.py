@@ -10,6 +10,7 @@ from .code import Module, method, when
 from .columns import NUMBERS, capacity
 from .entry_code import MODE
 from .feature import Feature
+from .functions import digest
 from .part_code import DETAILS, values_name
 from .plan import Part, Plan, Scoring
 
@@ -57,7 +58,8 @@ def write_actor(
         if feature._function is None:
             values[name] = f"self.part{places[name][0].number}.v{places[name][1]}"
         else:
-            own = f"derived{len(state)}"
+            # It keeps its name through deployments, since pages may be fetched after one.
+            own = f"derived_{digest(name)}"
             state.append(f"{own}: float = nan  # {name!a}")
             finish += [] if name in plan.waiting else module.derive(f"self.{own}", feature._function, values, kinds)
             values[name] = f"self.{own}"

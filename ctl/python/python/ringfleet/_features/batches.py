@@ -63,15 +63,38 @@ def _format(file: Path) -> str:
     return found
 
 
+def _object(line: str) -> dict[str, Any]:
+    """A malformed line has only nulls, so it is a bad row."""
+    try:
+        return found if isinstance(found := json.loads(line), dict) else {}
+    except (ValueError, RecursionError):
+        return {}
+
+
+def _with_null_rows(batches: Iterable[Any], places: list[int]) -> Iterator[Any]:
+    """Puts rows of nulls back at these places, which a reader notes before it gives the rows after them."""
+    import numpy
+    import pyarrow
+
+    start, batch = 0, None
+    for batch in batches:
+        own: list[int] = []
+        while places and places[0] < start + len(batch) + len(own):
+            own.append(places.pop(0) - start)
+        is_there = numpy.ones(len(batch) + len(own), bool)
+        is_there[own], start = False, start + len(is_there)
+        yield batch.take(pyarrow.array(is_there.cumsum() - 1, mask=~is_there)) if own else batch
+    if places and batch is not None:
+        yield batch.take(pyarrow.nulls(len(places), pyarrow.int64()))
+
+
 def _of_json_lines(file: Path, wanted: Collection[str], is_whole: bool) -> Iterator[Any]:
     """Arrow's own reader would turn some texts into times, and refuse a column with one value of another type."""
     import pyarrow
 
     names = None
     with io.TextIOWrapper(pyarrow.input_stream(file), "utf-8-sig") as lines:
-        while rows := [json.loads(it) for it in itertools.islice((it for it in lines if it.strip()), BATCH_ROWS)]:
-            if not all(isinstance(it, dict) for it in rows):
-                raise ValueError("a line is no JSON object")
+        while rows := [_object(it) for it in itertools.islice((it for it in lines if it.strip()), BATCH_ROWS)]:
             names = names or [it for it in dict.fromkeys(itertools.chain(*rows)) if is_whole or it in wanted]
             columns = {}
             for name in names:
@@ -89,12 +112,18 @@ def _of_csv(file: Path, delimiter: str, wanted: Collection[str], is_whole: bool)
     import pyarrow
     from pyarrow import csv
 
-    def opened(types: dict[str, Any], names: list[str]) -> Any:
+    def opened(types: dict[str, Any], names: list[str], ragged: list[int] | None = None) -> Any:
+        def note(row: Any) -> str:
+            # The header is the row 1.
+            (ragged if ragged is not None else []).append(row.number - 2)
+            return "skip"
+
         reading = csv.ReadOptions(block_size=_TEXT_BLOCK_BYTES, use_threads=False)
         values = csv.ConvertOptions(
             column_types=types, include_columns=names, null_values=[""], strings_can_be_null=True
         )
-        return csv.open_csv(file, reading, csv.ParseOptions(delimiter=delimiter, newlines_in_values=True), values)
+        parsing = csv.ParseOptions(delimiter=delimiter, newlines_in_values=True, invalid_row_handler=note)
+        return csv.open_csv(file, reading, parsing, values)
 
     types = dict.fromkeys(wanted, pyarrow.string())
     guessed = opened(types, []).schema
@@ -107,9 +136,9 @@ def _of_csv(file: Path, delimiter: str, wanted: Collection[str], is_whole: bool)
                 is_number = pyarrow.types.is_integer(ladder[0]) or pyarrow.types.is_null(ladder[0])
                 del ladder[: 1 if is_number else -1]
     types |= {name: it[0] for name, it in ladders.items()}
-    reader = opened(types, [] if is_whole else [it for it in guessed.names if it in wanted])
-    yield pyarrow.RecordBatch.from_pylist([], reader.schema)
-    yield from reader
+    ragged: list[int] = []
+    reader = opened(types, [] if is_whole else [it for it in guessed.names if it in wanted], ragged)
+    yield from _with_null_rows(itertools.chain([pyarrow.RecordBatch.from_pylist([], reader.schema)], reader), ragged)
 
 
 def _can_be(texts: Any, kind: Any) -> bool:

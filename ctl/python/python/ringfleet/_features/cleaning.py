@@ -261,10 +261,13 @@ class Source:
             return pyarrow.array(nanos // 1000 / 1e6 if unit == "s" else nanos // NANOS[unit])
         return pyarrow.array(nanos, pyarrow.timestamp("ns")) if self._unit else _times(given, self.schema.time, bad)
 
-    def read(self, names: Sequence[str], *, is_whole: bool = False) -> Iterator[Rows]:
-        """The rows have the columns of these names."""
+    def read(self, required: Sequence[str], optional: Sequence[str] = (), *, is_whole: bool = False) -> Iterator[Rows]:
+        """The rows have the columns of these names, and the `optional` ones that the source has."""
         time, first_row = self.schema.time, 0
-        for batch in batches_of(self.data, [self.names.get(it, it) for it in (time, *names)], is_whole=is_whole):
+        wanted = [self.names.get(it, it) for it in (time, *required, *optional)]
+        for batch in batches_of(self.data, wanted, is_whole=is_whole):
+            present = [it for it in optional if self.names.get(it, it) in batch.schema.names]
+            names = list(dict.fromkeys([*required, *present]))
             bad: dict[int, str] = {}
             given = self._column(batch, time)
             nanos, has_zone = _unix_nanos(given, time, self._unit or self.schema.unit, bad)

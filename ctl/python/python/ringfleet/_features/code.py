@@ -80,6 +80,8 @@ class Module:
 
     def call(self, function: Function, values: Mapping[str, str], kinds: Mapping[str, str]) -> str:
         """`kinds` has the type of every name that it could read, and `values` the source of those that it does."""
+        if function not in self._functions:
+            function.check_unchanged()
         name = self._functions.setdefault(function, f"_function_{len(self._functions)}")
         read = function.reads(kinds)
         arguments = [values[it] for it in read]

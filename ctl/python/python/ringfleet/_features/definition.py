@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from .._errors import InvalidError
@@ -16,6 +16,7 @@ from . import answer_code, entry_code, pages, part_code
 from .code import Module
 from .columns import capacity, checked_name
 from .feature import Feature, Input
+from .functions import digest
 from .plan import Part, Plan, Scoring, check_size, inputs_of, planned
 from .streams import FeatureStream, check_key
 
@@ -56,6 +57,19 @@ class Definition:
     def reads(self, name: str) -> list[str]:
         function = self.features[name]._function
         return [] if function is None else function.reads(self.kinds_before(name))
+
+    def signature(self, name: str) -> str:
+        """That of a column or feature, with all that it is derived from."""
+        if (feature := self.features.get(name)) is None:
+            return self.asking._schema.columns.get(name, "")
+        if feature._function is None:
+            return feature._signature
+        return digest(feature._function.signature, [(it, self.signature(it)) for it in self.reads(name)])
+
+    def scoring(self) -> Scoring | None:
+        if self.model is None:
+            return None
+        return replace(self.model.scoring, signatures=[self.signature(it) for it in self.model.scoring.features])
 
     def depending_on(self, names: Iterable[str]) -> list[str]:
         """These features, and those that are derived from them."""
@@ -100,7 +114,7 @@ class Definition:
         self._check()
         streams = {name: it._schema for name, it in self.streams.items()}
         plan = planned(self.name, self.asking.name, streams, self.features, old)
-        plan.scoring = self.model.scoring if self.model else None
+        plan.scoring = self.scoring()
         return plan
 
     def _outputs(self, plan: Plan) -> dict[str, str]:
@@ -110,13 +124,18 @@ class Definition:
     def reply(self, plan: Plan) -> pages.Pages:
         return pages.reply_of(self._outputs(plan))
 
+    def publishes(self, plan: Plan) -> bool:
+        """Whether an event fits one message with its answer."""
+        schema = plan.streams[plan.answered]
+        event = {schema.fields[it]: schema.columns[it] for it in schema.used}
+        return len(pages.paged(event | self._outputs(plan))) == 1
+
     def module(
         self, plan: Plan, new: Sequence[Part], retiring: Sequence[Part] = (), former: pages.Pages | None = None
     ) -> Module:
         """The classes `Entry` and `Gather`, and `Part1` and so on for the new parts. They also know a `former` reply."""
-        schema, reply = plan.streams[plan.answered], self.reply(plan)
-        event = {schema.fields[it]: schema.columns[it] for it in schema.used}
-        plan.reply, plan.publishes = plan.reply or reply, len(pages.paged(event | self._outputs(plan))) == 1
+        reply = self.reply(plan)
+        plan.reply, plan.publishes = plan.reply or reply, self.publishes(plan)
         replies = [reply, former] if former and former != reply else [reply]
         module = Module()
         entry_code.write_messages(module, plan)

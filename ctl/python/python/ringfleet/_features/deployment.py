@@ -14,7 +14,7 @@ from .._errors import CompileError, InvalidError, RefusedError
 from .answer_code import write_model
 from .code import Module, method
 from .definition import Definition, Model
-from .filling import History, fill
+from .filling import History, compare_counts, fill
 from .plan import Part, Plan, Scoring
 from .status import clocks_of, deployed_plan, has_events, set_types
 
@@ -118,10 +118,10 @@ def _put_model(cluster: Connection, name: str, model: Model) -> None:
 def _note_waiting(definition: Definition, plan: Plan, serving: Scoring | None) -> None:
     """A model that reads a feature which is not filled waits, and the one that is `serving` goes on."""
     plan.waiting = definition.depending_on(name for name, (part, _) in plan.places().items() if part.is_pending)
-    plan.scoring = definition.model.scoring if definition.model else None
+    plan.scoring = definition.scoring()
     if plan.scoring and set(plan.scoring.features) & set(plan.waiting):
-        usable = definition.kinds_before(None).keys() - set(plan.waiting)
-        for name in (it for it in (serving.features if serving else ()) if it not in usable):
+        read = zip(serving.features, serving.signatures, strict=True) if serving else ()
+        for name in (name for name, it in read if name in plan.waiting or definition.signature(name) != it):
             raise RefusedError(
                 f"the model that is serving reads {name!r}, and must go on until the new one's features are filled; "
                 "keep that feature as it is for now, and give a changed one another name"
@@ -185,8 +185,9 @@ def warm(cluster: Connection, definition: Definition, history: History) -> str |
     plan = definition.plan(old)
     if (plan.features, plan.parts) != (old.features, old.parts):
         raise RefusedError("other features are deployed than these; deploy them first")
-    if cause := fill(cluster, definition, plan, _unfilled(cluster, plan, history), history, is_served=True):
-        return cause
+    filled = fill(cluster, definition, plan, _unfilled(cluster, plan, history), history, is_served=True)
+    if isinstance(filled, str):
+        return filled
     _note_waiting(definition, plan, old.scoring)
     classes = _classes(definition, plan, [], [])
     if definition.model:
@@ -197,6 +198,8 @@ def warm(cluster: Connection, definition: Definition, history: History) -> str |
     _deploy_gather(cluster, plan, classes)
     _switch_reply(cluster, definition, plan)
     _remove_unused(cluster, plan.name, plan)
+    if not history.accept_gap:
+        compare_counts(cluster, plan, filled)
     return None
 
 
@@ -219,6 +222,18 @@ def _note_lanes(definition: Definition, plan: Plan, old: Plan | None, lanes: int
     for stream, column in plan.lane_columns.items():
         if stream in definition.streams and column in plan.streams[stream].unused:
             raise InvalidError(f"{column!r} chooses the lane of {stream!r}; keep it in the schema, or pass reset=True")
+
+
+def _check_paths(definition: Definition, old: Plan) -> None:
+    """Refuses answers that would outgrow a path which may be in use."""
+    plan = definition.plan(old)
+    lost = ["HTTP"] if len(old.reply) == 1 < len(definition.reply(plan)) else []
+    lost += ["Kafka", "`answers`"] if old.publishes and not definition.publishes(plan) else []
+    if lost:
+        raise RefusedError(
+            f"the answers would exceed one message of 512 bytes, and stop reaching {' and '.join(lost)}; "
+            "pass allow_wide=True if only `ask`, `ask_table` and the `log` need them"
+        )
 
 
 def _planned(
@@ -247,12 +262,15 @@ def deploy(
     log: bool | None,
     lanes: int | None,
     reset: bool,
+    allow_wide: bool,
     settings: Mapping[str, Any],
 ) -> None:
     for name in settings.keys() - _SETTINGS:
         raise TypeError(f"unexpected keyword argument '{name}'")
     old = _existing(cluster, definition.name)
     old = None if reset else old
+    if old and not allow_wide:
+        _check_paths(definition, old)
     plan, new = _planned(cluster, definition, old, (log, lanes), settings)
     retiring = [it for it in (old.parts if old else ()) if all(it.number != kept.number for kept in plan.parts)]
     classes = _classes(definition, plan, new, retiring)
@@ -263,7 +281,7 @@ def deploy(
         delete(cluster, plan.name)
     # What an interrupted call has left.
     _remove_unused(cluster, plan.name, old)
-    if definition.model and plan.scoring is definition.model.scoring:
+    if definition.model and plan.scoring == definition.scoring():
         _put_model(cluster, plan.name, definition.model)
     _deploy_gather(cluster, plan, classes)
     kept = dict(zip(topics(plan.name), (True, True, plan.publishes, plan.logs), strict=True))
@@ -274,6 +292,15 @@ def deploy(
         fill(cluster, definition, plan, new, history, is_served=False)
         classes = _classes(definition, plan, [], [])
     _deploy_entry(cluster, plan, classes)
+    unwaited = [it for it in new if old and not it.is_pending]
+    if any(clock["cut_ties"] for it in {it.stream for it in unwaited} for clock in clocks_of(cluster, plan, it)):
+        # The very first events have come during this call, before the new parts.
+        for part in unwaited:
+            part.is_pending = True
+        _note_waiting(definition, plan, None)
+        classes = _classes(definition, plan, [], retiring)
+        _deploy_gather(cluster, plan, classes)
+        _deploy_entry(cluster, plan, classes)
     _switch_reply(cluster, definition, plan)
     if retiring:
         unfinished(cluster, plan)

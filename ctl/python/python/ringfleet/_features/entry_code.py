@@ -23,7 +23,7 @@ from .plan import Loaded, Part, Plan
 
 MODE = "_ringfleet_mode"
 _PLAN_PAGE_BYTES = 480
-_CLOCK = ("first_ms", "latest_ms", "ties", "cut_ms", "cut_ties")
+_CLOCK = ("first_ms", "latest_ms", "ties", "cut_ms", "cut_ties", "events", "missed")
 # Of the library's own fields in the messages that carry an event.
 _EVENT_HEAD_BYTES = 40
 _OWN_NAMES = re.compile(
@@ -119,6 +119,7 @@ class _Stream:
 
     def relay(self) -> list[str]:
         clock, sends = f"self.clock{self.number}", []
+        cut_ms = f"max({clock}.cut_ms, {self.loaded.latest_ms})"
         for part in self.plan.parts:
             counts, is_read = part in self.counting, self.is_answered and not part.is_pending
             if counts and is_read and part.by == part.on:
@@ -127,7 +128,7 @@ class _Stream:
                 sends.append(self._tell(part, part.by, "is_answered", mode, middle))
                 continue
             if counts:
-                is_new = f" and m.at_ms >= max({clock}.cut_ms, {self.loaded.latest_ms})" * part.is_pending
+                is_new = f" and m.at_ms >= {cut_ms}" * part.is_pending
                 sends.append(self._tell(part, part.by, f"is_counted{is_new}", "steps.COUNT", self._fill(part)))
             if is_read:
                 sends.append(self._tell(part, part.on, "is_answered", "steps.READ", ["parts += 1"]))
@@ -140,6 +141,8 @@ class _Stream:
         lines += [f"ticket = self.tickets * {self.plan.lanes} + ctx.key()"]
         lines += [f"is_counted = e.{MODE} != steps.GET and m.at_ms >= {self.loaded.until_ms}"]
         lines += when("is_counted", [f"{clock}.note(m.at_ms)"])
+        if any(it.is_pending for it in self.counting):
+            lines += when(f"is_counted and m.at_ms < {cut_ms}", [f"{clock}.missed += 1"])
         if self.is_answered:
             lines += [f"is_answered, parts = is_counted or e.{MODE} != steps.TELL, 0"]
             opened = f"Opened(m.asker, ctx.now_ms(), parts, {pages.number_of(self.plan.reply)}, e)"
@@ -152,11 +155,20 @@ def _write_clock(module: Module) -> None:
     fields = [f"{name}: int" for name in (*_CLOCK, "tickets")]
     note = when("self.ties == 0 or at_ms < self.first_ms", ["self.first_ms = at_ms"])
     note += when("at_ms > self.latest_ms", ["self.latest_ms, self.ties = at_ms, 0"])
-    note += when("at_ms == self.latest_ms", ["self.ties += 1"])
+    note += [*when("at_ms == self.latest_ms", ["self.ties += 1"]), "self.events += 1"]
     comment = (
         "# A stream's latest time and its number of events, now and at the cut where the latest wave of parts began."
     )
-    module.add("message", "Clock", [comment, *fields, *method("note(self, at_ms)", note)])
+    module.add(
+        "message",
+        "Clock",
+        [
+            comment,
+            "# Those parts have `missed` the events before the cut.",
+            *fields,
+            *method("note(self, at_ms)", note),
+        ],
+    )
 
 
 def write_actor(
@@ -176,7 +188,8 @@ def write_actor(
     module.add("message", "PlanPage", ["page: int"])
     module.add("message", "PlanText", [f"text: rf.Bounded[str, {_PLAN_PAGE_BYTES}]", "pages: int", "hash: rf.u64"])
     module.add("message", "Status", ["stream: int", "asker: rf.ReplyTo = rf.ReplyTo()", "is_relayed: bool = False"])
-    cuts = [f"{it}.cut_ms, {it}.cut_ties = {it}.latest_ms, {it}.ties" for it in (f"self.clock{n}" for n in numbers)]
+    clocks = [f"self.clock{it}" for it in numbers]
+    cuts = [f"{it}.cut_ms, {it}.cut_ties, {it}.missed = {it}.latest_ms, {it}.ties, {it}.events" for it in clocks]
     lines = ["tickets: int", "wave: int", *(f"clock{it}: Clock" for it in numbers)]
     lines += method("begin_wave(self)", when(f"self.wave != {plan.wave}", [f"self.wave = {plan.wave}", *cuts]))
     for stream, check in checks.items():

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from .columns import Schema
-from .functions import Filter, Function, digest
+from .functions import Filter, Function, constant, digest
 
 
 @dataclass(frozen=True, eq=False)
@@ -91,4 +91,6 @@ class Feature:
         """Features with the same one have the same values."""
         window = (self.window_ms, self.lag_ms, self.closed, self.capacity, self.step_ms, self.nth)
         inputs = [it.signature for it in self._inputs]
-        return digest(self.kind, self.stream, self.by, self.on, window, str(self.default), inputs)
+        return digest(
+            self.kind, self.stream, self.by, self.on, window, constant(self.default, self._type, "`default`"), inputs
+        )

@@ -113,7 +113,8 @@ class Features:
             schema: Maps the other columns to `float`, `int`, `bool`, `str`, `datetime` or `date`, or is a table with just
                 those. Each may be null. A `str` has up to 62 bytes, and an `rf.Bounded[str, N]` up to N.
             unit: That of times which are numbers, unless the column's name ends in one, as `at_ms` does.
-            check: A filter, as in [`FeatureGroup`][ringfleet.FeatureGroup]. An event that fails it is bad.
+            check: A filter, as in [`FeatureGroup`][ringfleet.FeatureGroup]. An event that fails it is bad. A
+                deployment that changes it leaves what has been counted.
             answered: Its events get features, instead of those of the first stream. The others only count.
 
         Returns:
@@ -329,6 +330,7 @@ class Features:
         log: bool | None = None,
         lanes: int | None = None,
         reset: bool = False,
+        allow_wide: bool = False,
         on_skip: OnSkip = None,
         **settings: Any,
     ) -> LiveFeatures:
@@ -348,6 +350,7 @@ class Features:
                 the key of the first feature chooses an event's lane, and only one caller's events of one value of that
                 key keep their order. Under other keys they may then differ from the training set.
             reset: Delete what is deployed first, which allows any change.
+            allow_wide: Let the answers outgrow one message, so that they no longer reach HTTP, Kafka or `answers`.
             on_skip: As for `training_set`.
             **settings: `shards`, by default 16, `workers`, `placement`, `recovery` and `expire_after` among the
                 [sets' settings][ringfleet._deploy.SetSettings].
@@ -357,7 +360,7 @@ class Features:
 
         Raises:
             InvalidError: As for `training_set`; or an event exceeds a message, or a deployed column has another type.
-            RefusedError: The name is taken, or the model that is serving would lose a feature before the next one can begin.
+            RefusedError: The name is taken, the answers would outgrow a message, or the model that is serving would lose a feature before the next one can begin.
 
         Warns:
             UserWarning: New features still lack their history.
@@ -367,7 +370,7 @@ class Features:
         if history is None and until is not None:
             raise InvalidError("`until` is the end of a `history`")
         given = None if history is None else History.of(self._definition, history, until, on_skip)
-        deployment.deploy(cluster, self._definition, given, log, lanes, reset, settings)
+        deployment.deploy(cluster, self._definition, given, log, lanes, reset, allow_wide, settings)
         return self.connect(cluster)
 
     def skew(

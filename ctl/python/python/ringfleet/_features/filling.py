@@ -7,6 +7,7 @@ parts count live from there, so the history gives them the rows before that time
 from __future__ import annotations
 
 import time
+import warnings
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -110,6 +111,23 @@ def _cut(clock: Mapping[str, int], loaded: Loaded, lane: int) -> _End:
     return max(ends)[0], sum(ties for end_ms, ties in ends if end_ms == max(ends)[0])
 
 
+def _check_ties(prepared: Prepared, cuts: list[_End]) -> None:
+    """Only their order tells which rows of a cut's time came before it."""
+    import numpy
+
+    last_ms, is_sorted = 0, True
+    for times, _ in map(_times_and_lanes, prepared.rows):
+        is_sorted &= bool((numpy.diff(times, prepend=last_ms) >= 0).all())
+        last_ms = times[-1] if len(times) else last_ms
+    whole = [(end_ms, 2**62 if ties else 0) for end_ms, ties in cuts]
+    if not is_sorted and sum(map(len, _before(prepared, whole))) > sum(map(len, _before(prepared, cuts))):
+        warnings.warn(
+            f"the new features began amid the events of {prepared.name!r} at {_shown(max(cuts)[0])}, and its history is not "
+            "sorted; unless it has those in the order in which they were sent, some are absent and others count twice",
+            stacklevel=6,
+        )
+
+
 def _shown(time_ms: int) -> str:
     import numpy
 
@@ -150,10 +168,13 @@ def _warm(cluster: Connection, plan: Plan, part: Part, prepared: Prepared, ends:
 
 def fill(
     cluster: Connection, definition: Definition, plan: Plan, parts: list[Part], history: History, *, is_served: bool
-) -> str | None:
-    """Notes in the plan that the parts are filled. If the history does not fit, it sends nothing and returns why."""
+) -> dict[str, int] | str:
+    """Notes in the plan that the parts are filled, and returns the number of rows before each cut.
+
+    If the history does not fit, it sends nothing and returns why.
+    """
     history.check(parts)
-    prepared, ends = {}, {}
+    prepared, ends, counts = {}, {}, {}
     for name in dict.fromkeys(it.stream for it in parts if it.stream in history.rows):
         own = [it for it in parts if it.stream == name]
         rows = prepared[name] = _prepared(definition, plan, name, own, history)
@@ -166,6 +187,8 @@ def fill(
                     f"the new features count the events of {name!r} from {_shown(max(missed)[0])} on, and its history lacks "
                     "some before that; call `warm` when it has them all, or with accept_gap=True"
                 )
+            _check_ties(rows, cuts)
+            counts[name] = sum(map(len, _before(rows, cuts)))
             continue
         ends[name] = _ends(_before(rows, [(history.until.get(name, 2**62), 0)] * plan.lanes), plan.lanes)
         (latest_ms, is_filled), firsts = max(ends[name]), [it["first_ms"] for it in clocks if it["ties"]]
@@ -175,11 +198,24 @@ def fill(
                 "end that with `until`, or deploy with reset=True"
             )
         ties = [count if end_ms == latest_ms else 0 for end_ms, count in ends[name]]
-        plan.loaded[name] = Loaded(latest_ms, ties, history.until.get(name, 0))
+        until_ms = history.until.get(name, plan.loaded.get(name, Loaded()).until_ms)
+        plan.loaded[name] = Loaded(latest_ms, ties, until_ms, sum(map(len, _before(rows, ends[name]))))
     compare_times({repr(name): it for name, it in prepared.items()})
     for part in parts:
         if part.stream in prepared:
             _warm(cluster, plan, part, prepared[part.stream], ends[part.stream])
     for part in (it for it in plan.parts if any(it.stream == filled.stream for filled in parts)):
         part.is_pending = part.is_empty = False
-    return None
+    return counts
+
+
+def compare_counts(cluster: Connection, plan: Plan, counts: Mapping[str, int]) -> None:
+    """Warns if a history has not given new parts as many events as they have missed."""
+    for name, count in counts.items():
+        missed = plan.loaded.get(name, Loaded()).rows + sum(it["missed"] for it in clocks_of(cluster, plan, name))
+        if count != missed:
+            warnings.warn(
+                f"the new features have got {count:,} events of {name!r} from the history, where the others have counted "
+                f"{missed:,}; unless it was meant to begin at another time, late events are absent or count twice",
+                stacklevel=5,
+            )

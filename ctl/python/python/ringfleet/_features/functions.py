@@ -8,6 +8,7 @@ import hashlib
 import inspect
 import math
 import numbers
+import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
@@ -50,6 +51,19 @@ def _as_it_is_now(function: FunctionType) -> FunctionType:
     return copy
 
 
+def _is_library(module: str | None) -> bool:
+    """What these hold depends on their version, and is known by its name."""
+    top = (module or "").partition(".")[0]
+    return top in ("numpy", "ringfleet") or (top in sys.stdlib_module_names and top != "__main__")
+
+
+def _named(node: ast.expr, names: Mapping[str, object]) -> object:
+    """The value of a name, or of a path through modules."""
+    if isinstance(node, ast.Attribute):
+        return getattr(owner, node.attr, None) if isinstance(owner := _named(node.value, names), ModuleType) else None
+    return names.get(node.id) if isinstance(node, ast.Name) else None
+
+
 class _Contents:
     """All that the result of a function depends on, as text, and the names and texts that occur in it."""
 
@@ -63,6 +77,8 @@ class _Contents:
             self.words.add(value)
         if isinstance(value, str | bytes | numbers.Number | enum.Enum | None):
             return repr(value)
+        if isinstance(value, FunctionType | type) and _is_library(value.__module__):
+            return value.__qualname__
         if isinstance(value, set | frozenset):
             return sorted(repr(self.of(it)) for it in value)
         if isinstance(value, Mapping | list | tuple):
@@ -76,11 +92,16 @@ class _Contents:
             return self._of_function(value)
         if isinstance(value, MethodType):
             return self.of((value.__func__, value.__self__))
+        if isinstance(value, staticmethod | classmethod | property):
+            return self.of(value.fget if isinstance(value, property) else value.__func__)
+        if isinstance(value, enum.EnumMeta):
+            return self.of(dict(value.__members__))
         if isinstance(value, type):
-            own = {name: it for name, it in vars(value).items() if name == "__call__" or not name.startswith("_")}
-            return value.__name__, self.of(
-                {k: it for k, it in own.items() if isinstance(it, FunctionType | int | float)}
+            members = (
+                it for base in value.__mro__[::-1] if not _is_library(base.__module__) for it in vars(base).items()
             )
+            own = {name: it for name, it in members if not name.startswith("__") or isinstance(it, FunctionType)}
+            return value.__name__, self.of({name: it for name, it in own.items() if name != "_abc_impl"})
         if hasattr(value, "tolist"):
             return self.of(value.tolist())
         return self.of((type(value), vars(value))) if getattr(value, "__dict__", None) else repr(value)
@@ -91,11 +112,11 @@ class _Contents:
         except LookupError:
             return function.__qualname__
         body, used = node.body[ast.get_docstring(node) is not None :], _cells(function)
+        names = function.__globals__ | used
         for it in (it for statement in body for it in ast.walk(statement)):
             if isinstance(it, ast.Attribute):
                 self.words.add(it.attr)
-                owner = function.__globals__.get(it.value.id) if isinstance(it.value, ast.Name) else None
-                if isinstance(owner, ModuleType) and owner.__name__.partition(".")[0] not in ("numpy", "ringfleet"):
+                if isinstance(owner := _named(it.value, names), ModuleType) and not _is_library(owner.__name__):
                     used[ast.unparse(it)] = getattr(owner, it.attr, None)
             elif isinstance(it, ast.Constant) and isinstance(it.value, str):
                 self.words.add(it.value)
@@ -125,6 +146,15 @@ class Function:
 
     def __repr__(self) -> str:
         return f"<function {self.function.__name__}>"
+
+    def check_unchanged(self) -> None:
+        """Only its own variables are copied, and not what they hold."""
+        if digest(_Contents().of(self.function)) != self.signature:
+            code = self.function.__code__
+            raise InvalidError(
+                f"something that `{code.co_name}` in line {code.co_firstlineno} uses has changed since it was added, such "
+                "as a list or the variable of a function that it calls; pass the value as an argument, or add it again"
+            )
 
     def takes_row(self, names: Collection[str]) -> bool:
         return len(self.parameters) == 1 and self.parameters[0] not in names

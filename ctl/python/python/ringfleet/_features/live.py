@@ -27,7 +27,7 @@ from .definition import Definition, stream_name
 from .entry_code import MODE, message_names
 from .filling import History
 from .plan import Plan
-from .status import deployed_plan
+from .status import deployed_plan, plan_hash
 from .steps import ASK, CAUSES, GET, TELL
 from .streams import FeatureStream
 
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 _KEY, _POSITION = "_ringfleet_key", "_ringfleet_position"
 # The rows of one call, which must be shorter than a deployment, and of which each wide one keeps an actor meanwhile.
 _ASKED_ROWS = 16_384
+_REFRESH_S = 1.0
 
 
 def _value(value: Any, kind: str, unit: str | None) -> object:
@@ -137,16 +138,27 @@ class LiveFeatures:
 
     def __init__(self, cluster: Connection, definition: Definition) -> None:
         self.name, self._cluster, self._definition = definition.name, cluster, definition
-        self._reload()
+        self._first = self._reload()
 
     def __repr__(self) -> str:
         return f"<ringfleet.LiveFeatures {self.name!r}>"
 
     def _reload(self) -> Plan:
+        self._hash, self._checked_s = plan_hash(self._cluster, self.name), clock.monotonic()
         plan = deployed_plan(self._cluster, self.name)
         self._messages, self._names = message_names(plan), {it: name for name, it in plan.outputs().items()}
         self._plan = plan
         return plan
+
+    def _refresh(self) -> None:
+        """A later deployment may want columns that the rows have."""
+        self._checked_s = clock.monotonic()
+        if plan_hash(self._cluster, self.name) != self._hash:
+            self._reload()
+
+    def _required(self, schema: Schema) -> list[str]:
+        """A caller from before a deployment need not know its new columns."""
+        return [it for it in schema.used if it in self._first.streams.get(schema.name, schema).used]
 
     def _schema(self, stream: FeatureStream | str | None) -> Schema:
         name = self._plan.answered if stream is None else stream_name(stream)
@@ -194,10 +206,15 @@ class LiveFeatures:
 
         Raises:
             InvalidError: The event is bad.
-            UnknownOutcomeError: No answer came in time. The event counts under all its keys or under none.
+            UnknownOutcomeError: No answer came in time. The event may have counted.
         """
+        # One event is not worth a second ask each time.
+        if clock.monotonic() > self._checked_s + _REFRESH_S and set(getattr(event, "keys", set)()) - set(
+            self._schema(None).used
+        ):
+            self._refresh()
         schema = self._schema(None)
-        return self._ask(schema, event, schema.used, ASK)
+        return self._ask(schema, event, self._required(schema), ASK)
 
     def get(self, keys: Mapping[str, Any], *, time: Time | None = None) -> dict[str, Any]:
         """Returns the features and score of a label, which counts nowhere and is not logged.
@@ -262,9 +279,10 @@ class LiveFeatures:
         import numpy
         import pyarrow
 
+        self._refresh()
         schema, count, tables = self._schema(None), 0, []
         source, skips = Source(rows, schema), Skips(schema.name, on_skip)
-        for read in source.read(schema.used):
+        for read in source.read(self._required(schema), schema.used):
             batch, places = batch_of(_messages(read, self._plan, schema, ASK)), numpy.flatnonzero(read.is_good)
             step, parts = _ASKED_ROWS // len(self._plan.reply), []
             for start in range(0, len(batch), step):
@@ -323,15 +341,16 @@ class LiveFeatures:
         import numpy
         import pyarrow
 
+        self._refresh()
         schema, count = self._schema(stream), 0
         if isinstance(rows, Mapping):
-            _check_columns(rows, schema.used)
-            rows = pyarrow.table({it: [_cell(rows[it])] for it in schema.used})
+            _check_columns(rows, self._required(schema))
+            rows = pyarrow.table({it: [_cell(rows[it])] for it in schema.used if it in rows})
         source, skips, message = Source(rows, schema), Skips(schema.name, on_skip), self._messages[schema.name]
 
         def batches() -> Iterator[Any]:
             nonlocal count
-            for read in source.read(schema.used):
+            for read in source.read(self._required(schema), schema.used):
                 skips.add(read.first_row, read.bad)
                 count += len(read.whole)
                 positions = first_position + read.first_row + numpy.flatnonzero(read.is_good)
@@ -372,15 +391,18 @@ class LiveFeatures:
         for them. A first history of a stream is taken whole, and must end before its live events.
 
         Args:
-            history: As for [`training_set`][ringfleet.Features.training_set]. It must also have the events of earlier
-                times that have arrived since `deploy`.
+            history: As for [`training_set`][ringfleet.Features.training_set], with the events of one time in the order in
+                which they were sent. It must have the late events that arrive until this call ends, and no later ones.
             until: As for [`deploy`][ringfleet.Features.deploy].
-            accept_gap: Go on although a history ends too early or is left out.
+            accept_gap: Go on although a history ends too early or is left out, and do not compare its number of events.
             on_skip: As for `training_set`.
 
         Raises:
             RefusedError: A history ends before the new features' live events begin, a first one reaches into the live
                 events, or another definition is deployed. Nothing has changed.
+
+        Warns:
+            UserWarning: The history has given another number of events than the other features have counted.
 
         Examples:
             >>> features = rf.Features("growing")
@@ -444,6 +466,7 @@ class LiveFeatures:
 
         `_missing` lists the sets that had no room for an event's key, so that it does not count there. If there are
         none, a derived function has exceeded a limit of handlers, and the topic `NAME.answer.skipped` says which.
+        Any other row that a full set loses, as of a table, is a `shard_full` dead letter, and makes the cluster unhealthy.
         """
         return as_table(answers.unanswered(deployment.unfinished(self._cluster, self._reload()), self._plan))
 

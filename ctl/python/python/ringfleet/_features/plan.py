@@ -44,12 +44,16 @@ class Part:
 
 @dataclass
 class Scoring:
-    """A model as the actors use it. A feature with an empty list of `categories` is passed by value."""
+    """A model as the actors use it. A feature with an empty list of `categories` is passed by value.
+
+    The `signatures` are those of its features, as they were defined when it was deployed.
+    """
 
     table: str
     features: list[str]
     categories: dict[str, list[str]]
     scores: list[str]
+    signatures: list[str] = field(default_factory=list)
 
 
 @dataclass
@@ -59,6 +63,7 @@ class Loaded:
     latest_ms: int = 0
     ties: list[int] = field(default_factory=list)
     until_ms: int = 0
+    rows: int = 0
 
 
 @dataclass

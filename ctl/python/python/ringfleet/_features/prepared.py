@@ -73,13 +73,17 @@ class Prepared:
         self._reads += [name for it in self._inputs for name in it.reads()]
         self._columns += [it.name for it in more]
 
-    def read(self, on_skip: OnSkip, *, is_whole: bool = False, before_nanos: int | None = None) -> Iterator[Rows]:
+    def read(
+        self, on_skip: OnSkip, *, is_whole: bool = False, are_events: bool = True, before_nanos: int | None = None
+    ) -> Iterator[Rows]:
         """Adds each batch to `rows`. Those from `before_nanos` on are bad."""
         import numpy
         import pyarrow
 
         skips, count = Skips(self.name, on_skip), 0
-        for rows in self.source.read(list(dict.fromkeys(self._reads)), is_whole=is_whole):
+        # A value that does not fit makes an event bad in a cluster, whether or not a feature reads it.
+        others = [it for it in self.source.schema.columns if it != self.source.schema.time] if are_events else []
+        for rows in self.source.read(self._reads, others, is_whole=is_whole):
             rows.columns, causes = self._steps.run(rows.columns, len(rows.nanos))
             if _PASSES in rows.columns:
                 fails = numpy.flatnonzero(~rows.columns[_PASSES].fill_null(True).to_numpy(zero_copy_only=False))

@@ -16,6 +16,10 @@ def set_types(cluster: Connection) -> dict[str, str]:
     return {it["metadata"]["name"]: it["spec"]["type"] for it in manifests}
 
 
+def plan_hash(cluster: Connection, name: str) -> int:
+    return int(cluster.ask(name, 0, "PlanPage", {"page": 0})["hash"])
+
+
 def deployed_plan(cluster: Connection, name: str) -> Plan:
     """Raises InvalidError if there is no such set, or it is no entry."""
     while True:

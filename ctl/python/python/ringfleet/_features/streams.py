@@ -79,7 +79,8 @@ class FeatureStream:
 
         Args:
             by: A column of type `int` or `str`, or a list of several.
-            on: The columns of the answered stream by which the features are looked up; by default those of `by`.
+            on: The columns of the answered stream by which the features are looked up; by default those of `by`. An event
+                counts before it looks up others, so if both keys are equal, `latest` sees the event itself.
 
         Raises:
             InvalidError: There is no such column, or it cannot be a key.
@@ -155,7 +156,8 @@ class FeatureGroup:
         Args:
             window: Its length, such as "7d" or a `timedelta`.
             lag: How long before the event it ends, for rows that become known late.
-            closed: Which of its ends count, as in pandas. "left" leaves out the event and all of its millisecond.
+            closed: Which of its ends count, as in pandas. "left" leaves out the event and all of its millisecond,
+                except that buckets end with the whole bucket of the millisecond before.
             where: Only these rows count.
             capacity: It is a [`Rolling`][ringfleet.Rolling], which is exact while a key has at most so many rows from
                 the window's start to the event, and approximate beyond. Each takes 16 bytes; at most 240.

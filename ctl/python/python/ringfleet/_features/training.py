@@ -149,7 +149,7 @@ class _Job:
                 source, [], None, [*columns, schema.time] if schema.unit else columns, self._room(source), "labels"
             )
         whole, is_text = Spool(self._room(asked.source)), has_texts_only(asked.source.data)
-        for rows in asked.read(self.options.on_skip, is_whole=True):
+        for rows in asked.read(self.options.on_skip, is_whole=True, are_events=self.labels is None):
             whole.add(batch_of(self._passed_on(asked.source, rows, is_text)))
             for name in self.definition.features.keys() & whole.schema.names:
                 raise InvalidError(
