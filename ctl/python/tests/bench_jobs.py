@@ -177,7 +177,7 @@ class Payment:
     amount: float
 
 
-@rf.actor("echo")
+@rf.actor("bare")
 class Echo:
     def on_payment(self, m: Payment, ctx: rf.Ctx) -> None:
         ctx.reply(m)
