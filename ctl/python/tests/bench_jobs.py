@@ -188,9 +188,8 @@ def gateway(local):
     """Yields the port of a gateway on loopback."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
-    with subprocess.Popen(
-        [sys.argv[1], f"--config={local.config}", "gateway", f"--listen=127.0.0.1:{port}"]
-    ) as process:
+    command = [sys.argv[1], f"--config={local.config}", "gateway", f"--listen=127.0.0.1:{port}"]
+    with subprocess.Popen(command, stdout=sys.stderr) as process:
         try:
             while True:
                 with socket.socket() as probe:
