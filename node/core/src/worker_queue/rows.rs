@@ -31,7 +31,7 @@ impl WorkerQueue {
         sharding: Sharding,
         mut claim: impl FnMut(u32, u16) -> Option<RunOwner>,
     ) {
-        let (mut runs, mut shards) = (VecDeque::new(), Vec::new());
+        let (mut runs, mut shards) = (VecDeque::<QueuedRun>::new(), Vec::new());
         while let Some(mut run) = self.runs.pop_back_if(|_| rows > 0) {
             if let RunKind::Rows { trunk: of, block } = run.kind
                 && of == trunk
@@ -48,8 +48,11 @@ impl WorkerQueue {
                     if row + 1 < run.positions() {
                         runs.push_front(run.tail(row + 1));
                     }
-                    let start = run.start + row;
-                    runs.push_front(QueuedRun { kind, resident, source, client, filter, first_seq, count: 1, start });
+                    // Adjacent slots of one channel stay one run, so that moving it does not slice a long message.
+                    let is_last = row + 1 == shards.len() as u64;
+                    let next = runs.pop_front_if(|next| !is_last && next.kind == kind && next.filter == filter);
+                    let (start, count) = (run.start + row, 1 + next.map_or(0, |next| next.count));
+                    runs.push_front(QueuedRun { kind, resident, source, client, filter, first_seq, count, start });
                     run = run.head(row);
                 }
             }
@@ -58,5 +61,34 @@ impl WorkerQueue {
             }
         }
         self.runs.append(&mut runs);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_abi::{ActorId, Envelope, Flags, KeySpace, SessionId, SetId};
+    use ringfleet_runs::Run;
+
+    use super::*;
+
+    #[test]
+    fn the_slots_of_a_claimed_long_message_stay_one_run() {
+        let tell = |key| {
+            let (from, to) = (ActorId::client(SessionId(7), 0), ActorId::new(SetId(1), key));
+            Envelope::new(from, to, 1, Flags::NONE, &[]).expect("fits").split(&[1; 80]).collect::<Vec<_>>()
+        };
+        let (mut queue, rows) = (WorkerQueue::new(64), RunKind::Rows { trunk: 0, block: 0 });
+        queue.push_run(Run::of(&[0, 9, 1, 2].map(tell).concat()));
+        queue.record_run(rows, RunOwner::NONE, 12);
+        let mut first_seq = 10;
+        queue.claim_rows((0, 12), Sharding::new(KeySpace::Dense { count: 10 }, 2), |_, shard| {
+            (shard == 0).then(|| {
+                first_seq -= 1;
+                RunOwner { first_seq, ..RunOwner::NONE }
+            })
+        });
+        let runs: Vec<_> = queue.runs.iter().map(|run| (run.kind, run.start, run.count)).collect();
+        assert_eq!(runs, [(RunKind::Messages, 0, 3), (rows, 3, 3), (RunKind::Messages, 6, 6)]);
+        assert_eq!([queue.runs[0].first_seq, queue.runs[2].first_seq], [1, 4]);
     }
 }
