@@ -367,3 +367,55 @@ def test_a_wrong_definition_or_input_names_its_cause() -> None:
     f["typo"] = lambda row: row["amuont"]
     with pytest.raises(rf.CompileError, match="amuont"):
         f.training_set(three())
+
+
+@pytest.mark.parametrize("amount", [None, 6.0, -1.0])
+def test_a_filter_on_a_table_hides_neither_a_deletion_nor_an_update(amount: float | None) -> None:
+    f = rf.Features("limits")
+    paid = f.stream("paid", time="at_ms", schema={"card": int})
+    schema = {"card": int, "x": float, "op": str}
+    cards = f.table("cards", key="card", time="at_ms", schema=schema, deleted={"op": "d"}).groupby("card")
+    f["x"], f["age"] = cards.latest("x", where=lambda x: x > 0), cards.time_since_last(where=lambda x: x > 0)
+    f["any age"] = cards.time_since_last()
+    changes = pd.DataFrame({"card": 1, "x": [6, amount, 7, -2], "op": list("cdcu"), "at_ms": [0, 2000, 4000, 6000]})
+    got = f.training_set({paid: pd.DataFrame({"card": 1, "at_ms": [1000, 3000, 5000, 7000]}), "cards": changes})
+    assert [column(got, it) for it in f.names] == [[6, None, 7, None], [1, None, 1, None], [1, None, 1, 1]]
+
+
+def or_else(value: float | None, other: float | None = None) -> float | None:
+    return other if value is None else value
+
+
+def test_a_null_float_is_none_in_every_function() -> None:
+    f = spending()
+    card = f.answered.groupby("card")
+    f["known"] = card.rolling("1d", where=lambda amount: amount is not None).count()
+    f["unknown"] = card.rolling("1d", where=lambda row: row.amount in (None, -1)).count()
+    f["filled"] = card.rolling("1d").sum(lambda amount: or_else(amount, 10.0))
+    f["previous"] = card.latest("amount")
+    f["is first"] = lambda previous: previous == None
+    f["is given"] = lambda row: None is not or_else(row.amount if row.card else None)
+    got = f.training_set(three(amount=[1, None, 4]))
+    wanted = [[1, 1, 2], [0, 1, 1], [1, 11, 15], [None, 1, None], [1, 0, 1], [1, 0, 1]]
+    assert [column(got, it) for it in f.names[1:]] == wanted
+    with pytest.warns(UserWarning, match="fails the stream's `check`"):
+        spending(check=lambda amount: amount is not None).training_set(three(amount=[1, None, 4]))
+
+
+def test_a_duration_is_spelled_as_in_pandas_or_its_fault_is_named() -> None:
+    card = spending().answered.groupby("card")
+    texts = ["3D", "3min", "1.5d", "2W", "1h30min", "2 days", "1 hour", "2000us", "0.001s", "7d", "5m"]
+    for given in [*texts, np.timedelta64(3, "D"), np.timedelta64(2 * 10**6, "ns"), pd.Timedelta("36h")]:
+        same = given.replace("1.5d", "1.5D").replace("7d", "7D") if isinstance(given, str) else given
+        assert card.rolling(given).window_ms == pd.Timedelta(same) // pd.Timedelta("1ms")
+    assert rf.Buckets(np.timedelta64(1, "D"), "30min")._type == rf.Buckets("1d", "30m")._type
+    faults = {
+        "whole number of milliseconds": ["500ns", np.timedelta64(1500, "us"), pd.Timedelta(10**6 + 1, "ns")],
+        "months and years": ["1M", "1MS", "2Y", "3 months", np.timedelta64(1, "M")],
+        "negative": ["-1h", timedelta(hours=-1), np.timedelta64(-1, "h")],
+        "unit": ["3", 3, "3 fortnights", np.timedelta64(3), np.timedelta64("NaT", "s"), pd.NaT, ""],
+    }
+    for cause, values in faults.items():
+        for given in values:
+            with pytest.raises(rf.InvalidError, match=cause):
+                card.rolling(given)

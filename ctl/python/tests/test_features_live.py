@@ -86,7 +86,8 @@ def test_a_warmed_deployment_serves_and_logs_the_training_set(cluster: rf.Connec
 
     # A label counts nowhere, and an event of the history does not count again.
     label = history["payments"].dropna()[:1].assign(at=history["payments"]["at"].max() + HOUR)
-    live.send("payments", label.assign(at=CUT - 6 * HOUR))
+    with pytest.warns(UserWarning, match="count nowhere"):
+        live.send("payments", label.assign(at=CUT - 6 * HOUR))
     for _ in range(2):
         assert_same(pd.DataFrame([live.get(records(label)[0])], label.index), expected(history, label))
     assert len(live.log()) == len(served) and not len(live.answers())
@@ -448,3 +449,58 @@ def test_kafka_to_kafka_answers_each_event_once_through_kills(tmp_path: Path) ->
         served = pd.DataFrame(answers).astype({"spent": float}).sort_values("id").set_index("id", drop=False)
         assert_same(served, train[700:])
         assert len(live.answers()) == 2300
+
+
+def test_events_and_histories_that_count_nowhere_are_reported(cluster: rf.Connection) -> None:
+    f, events = cards("ended"), sales(28).assign(card=1)
+    ahead, end = int(datetime.now(timezone.utc).timestamp() + 365 * 86_400) * 1000, 10**12 + 2000
+    with pytest.raises(rf.InvalidError, match="`until` .* further ahead than `max_ahead`"):
+        f.deploy(cluster, events, until=ahead, shards=1)
+    live = f.deploy(cluster, events, until=end, shards=1)
+    with pytest.raises(rf.InvalidError, match="before the history's `until`"):
+        live.ask(records(events)[0])
+    with pytest.warns(UserWarning, match="1 of 2 rows .* before the history's `until`"):
+        live.ask_table(events[13:15])
+    with pytest.warns(UserWarning, match="2 events of 'paid' count nowhere"):
+        live.send("paid", events.iloc[[0, 1, *range(15, 28)]])
+    f.deploy(cluster, events[::-1], until=end)
+    with pytest.warns(UserWarning, match="`until` .* is ignored.*reset=True"):
+        f.deploy(cluster, events, until=end - 1000)
+    for other in (events.assign(amount=1.0), events.assign(shop="x"), events[1:], pd.concat([events] * 3)):
+        with pytest.warns(UserWarning, match="ignore this other one.*reset=True"):
+            f.deploy(cluster, other)
+    assert live.get({"card": 1, "shop": ""}, time=end + 5000)["spent"] == events["amount"].sum()
+
+    # A last row that is far ahead is bad, and does not end the history.
+    with pytest.warns(UserWarning, match="further ahead than `max_ahead`"):
+        live = f.deploy(cluster, pd.concat([events[:1], events[:1].assign(at_ms=ahead)]), reset=True, shards=1)
+    assert [live.ask(it)["spent"] for it in records(events[1:3])] == [3, 6]
+    f.deploy(cluster, events[:3])
+    with pytest.warns(UserWarning, match="ignore this other one"):
+        live.warm(events)
+    live.delete()
+
+
+def test_a_function_sees_a_time_in_its_own_zone_by_every_path(cluster: rf.Connection, tmp_path: Path) -> None:
+    f = rf.Features("zoned")
+    paid = f.stream("paid", time="at", schema={"card": int, "due": datetime})
+    f["hour"], f["due hour"] = lambda at: at.hour, lambda due: due.hour
+    f["last"] = paid.groupby("card").latest("at")
+    f["last hour"] = lambda last: last.hour
+    # The clocks go back at the third.
+    at = pd.date_range("2021-11-07 00:00", periods=4, freq="h", tz="America/Chicago")
+    events = pd.DataFrame({"at": at, "card": 1, "due": at.tz_convert("Asia/Tokyo")})
+    wanted = {"hour": [0, 1, 1, 2], "due hour": [14, 15, 16, 17], "last hour": [-1, 0, 1, 1]}
+    events.to_csv(tmp_path / "paid.csv", index=False)
+    events.to_parquet(tmp_path / "paid.parquet")
+    live, got = f.deploy(cluster, shards=1, log=True), {}
+    for name, given in {"frame": events, "csv": tmp_path / "paid.csv", "parquet": tmp_path / "paid.parquet"}.items():
+        got[name] = f.training_set(given).to_pandas()
+    events.assign(card=2).to_csv(tmp_path / "live.csv", index=False)
+    got["ask_table"], got["live csv"] = (live.ask_table(it).to_pandas() for it in (events, tmp_path / "live.csv"))
+    got["ask"] = pd.DataFrame([live.ask(it) for it in events.assign(card=3).to_dict("records")])
+    for event in events.assign(card=4).to_dict("records"):
+        live.send(paid, event)
+    got["send"] = live.answers().to_pandas()
+    assert {name: it[list(wanted)].fillna(-1).to_dict("list") for name, it in got.items()} == dict.fromkeys(got, wanted)
+    live.delete()

@@ -73,7 +73,9 @@ def test_each_row_has_what_pandas_rolling_gives(span, closed):
     (times, series), window, rows = history(300), rf.Rolling("60ms"), []
     for at_ms, value in zip(times, series, strict=True):
         assert window.add(at_ms, value)
-        rows.append(vars(window.stats(at_ms, span, closed=closed)) | {"distinct": window.distinct(at_ms, span, 0, closed)})
+        rows.append(
+            vars(window.stats(at_ms, span, closed=closed)) | {"distinct": window.distinct(at_ms, span, 0, closed)}
+        )
     found, theirs = pd.DataFrame(rows), series.rolling(span, closed=closed, min_periods=0)
     assert found.covered.all()
     for name, method in IN_PANDAS.items():
@@ -121,14 +123,21 @@ def test_buckets_equal_pandas_on_their_edges_and_hide_what_a_lag_hides():
         assert lean.count(end_ms - 5, "10ms", lag="20ms") == lean.count(end_ms, "10ms", lag="30ms", closed="left")
     marks = pd.Series(np.nan, pd.to_datetime(edges, unit="ms"))
     both = pd.concat({"mark": marks, "event": series}).swaplevel().sort_index(level=0, sort_remaining=False)
-    theirs, is_mark = both.droplevel(1).rolling("40ms", closed="left", min_periods=0), both.index.isin(["mark"], level=1)
+    theirs, is_mark = (
+        both.droplevel(1).rolling("40ms", closed="left", min_periods=0),
+        both.index.isin(["mark"], level=1),
+    )
     for name, method in IN_PANDAS.items():
-        np.testing.assert_allclose(pd.DataFrame(rows)[name], getattr(theirs, method)()[is_mark], 1e-9, 1e-9, err_msg=name)
+        np.testing.assert_allclose(
+            pd.DataFrame(rows)[name], getattr(theirs, method)()[is_mark], 1e-9, 1e-9, err_msg=name
+        )
 
 
 def events(count):
     rng = np.random.default_rng(SEED)
-    values = np.where(rng.random(count) < 0.02, rng.choice([np.nan, np.inf, -0.0, 1e300], count), rng.normal(0, 50, count))
+    values = np.where(
+        rng.random(count) < 0.02, rng.choice([np.nan, np.inf, -0.0, 1e300], count), rng.normal(0, 50, count)
+    )
     times = np.maximum(0, np.cumsum(rng.choice([0, 1, 40], count, p=[0.3, 0.5, 0.2])) - rng.integers(0, 90, count))
     items = rng.integers(0, 600, count, dtype=np.uint64) + np.uint64(2**63) * (rng.random(count) < 0.5)
     return pd.DataFrame({"at_ms": times, "item": items, "value": values, "key": np.arange(count) % 3})
@@ -164,7 +173,9 @@ def test_a_backfill_has_the_results_of_pandas():
     names, (times, series) = load(ACTOR), history(300, seed=3)
     rows = pd.DataFrame({"at_ms": np.multiply(times, 20), "item": 1, "value": series.to_numpy(), "key": 7})
     rows = rows.drop_duplicates("at_ms")
-    found = rf.backfill(names["Actor"], {names["Event"]: rows}, names["Read"], rows[["key", "at_ms"]], key="key", time="at_ms")
+    found = rf.backfill(
+        names["Actor"], {names["Event"]: rows}, names["Read"], rows[["key", "at_ms"]], key="key", time="at_ms"
+    )
     series = rows.value.set_axis(pd.to_datetime(rows.at_ms, unit="ms"))
     far, near = (series.rolling(span, min_periods=0).sum() for span in ("90ms", "30ms"))
     found = found.to_pandas()
@@ -189,7 +200,9 @@ def check_on(cluster):
         assert list(found.wholes) == actor.wholes
         for field, end_ms in (("values", actor.values.end_ms()), ("lean", actor.lean.end_ms() - 1)):
             stats = getattr(actor, field).stats(end_ms, "400ms")
-            np.testing.assert_equal([found[f"{field}.{it}"] for it in IN_PANDAS], [getattr(stats, it) for it in IN_PANDAS])
+            np.testing.assert_equal(
+                [found[f"{field}.{it}"] for it in IN_PANDAS], [getattr(stats, it) for it in IN_PANDAS]
+            )
         assert found["items.distinct"] == actor.items.distinct(actor.items.end_ms(), "400ms")
     return exported
 
@@ -215,7 +228,7 @@ def test_the_same_bits_on_a_gpu():
     ("call", "advice", "is_also_raised"),
     [
         ("variance(0, '1h')", 'add "variance" to `keep`', True),
-        ("sum(0, '1 hour')", "no duration", True),
+        ("sum(0, '1 fortnight')", "no duration", True),
         ("sum(0, timedelta(microseconds=5))", "no duration", True),
         ("sum(0, '1h', closed='open')", "`closed` is one of", True),
         ("sum(0, '1d', lag='1ms')", "reach back 86400001 ms", False),

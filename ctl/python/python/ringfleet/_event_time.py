@@ -6,8 +6,9 @@ from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 
 from . import _native
+from ._durations import duration_text
 from ._errors import InvalidError
-from ._summaries import Duration, duration_text
+from ._summaries import Duration
 from ._types import Table
 
 

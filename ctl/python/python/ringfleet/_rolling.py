@@ -5,15 +5,15 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Iterable
-from datetime import timedelta
 from typing import Any, Literal, TypeAlias, TypeVar, cast
 
 from . import _native
 from ._actors import record
+from ._durations import duration_text, is_duration
 from ._errors import InvalidError
 from ._fields import u64
 from ._layouts import SummaryType
-from ._summaries import Duration, Summary, bits_of, duration_text, native_method
+from ._summaries import Duration, Summary, bits_of, native_method
 
 Closed: TypeAlias = Literal["right", "left", "both", "neither"]
 _F = TypeVar("_F", bound=Callable[..., Any])
@@ -30,7 +30,7 @@ def edges(closed: object) -> tuple[int, int]:
 
 
 def milliseconds(duration: int | Duration) -> int:
-    if not isinstance(duration, str | timedelta):
+    if not is_duration(duration):
         return bits_of(duration, "int")
     try:
         return _native.duration_ms(duration_text(duration))

@@ -15,18 +15,13 @@ from datetime import timedelta
 from typing import Any, TypeAlias, TypeVar, cast
 
 from . import _native
+from ._durations import duration_text
 from ._errors import InvalidError
 from ._keys import text_hash
 from ._layouts import U64, SummaryType, size, summary_type
 
 Duration: TypeAlias = str | timedelta
 _F = TypeVar("_F", bound=Callable[..., Any])
-
-
-def duration_text(duration: Duration) -> str:
-    if isinstance(duration, timedelta) and not duration % timedelta(milliseconds=1):
-        return f"{duration // timedelta(milliseconds=1)}ms"
-    return str(duration)
 
 
 def bits_of(value: Any, annotation: str) -> int:
@@ -86,7 +81,9 @@ class Summary:
         self._state, words = _native.summary_call(self._type.name, self._state, method, arguments)
         if isinstance(gives, str):
             return _value_of(words[0], gives)
-        return gives(*(_value_of(bits, str(it.type)) for bits, it in zip(words, dataclasses.fields(gives), strict=True)))
+        return gives(
+            *(_value_of(bits, str(it.type)) for bits, it in zip(words, dataclasses.fields(gives), strict=True))
+        )
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Summary) and (self._type, self._state) == (other._type, other._state)

@@ -174,7 +174,21 @@ def _is_list(value: Value) -> bool:
     return kind_name(value) == "list"
 
 
+def _is_null_float(flow: Flow, a: Value, b: Value) -> Bool | None:
+    """Compares a float with None in the actors of `Features`, where NaN is the null of floats. Otherwise returns None."""
+    value, other = (b, a) if a == NONE else (a, b)
+    if other != NONE or not isinstance(value.value if isinstance(value, Maybe) else value, Float):
+        return None
+    if not flow.frames or flow.frame.is_prelude or not flow.frames[0].function.__globals__.get("_NAN_IS_NONE"):
+        return None
+    if isinstance(value, Maybe):
+        return _branch_on_none(flow, value, lambda it: identical(flow, it, NONE))
+    return _compare_numbers(flow, "Ne", value, value)
+
+
 def equal(flow: Flow, a: Value, b: Value) -> Bool:
+    if is_null := _is_null_float(flow, a, b):
+        return is_null
     if isinstance(a, Maybe):
         return _branch_on_none(flow, a, lambda it: equal(flow, it, b))
     if isinstance(b, Maybe):
@@ -240,6 +254,8 @@ def ordered(flow: Flow, name: str, a: Value, b: Value) -> Bool:
 
 def identical(flow: Flow, a: Value, b: Value) -> Bool:
     """Compiles `a is b`. Copies have no identity, so only None, bools and enum members are accepted."""
+    if is_null := _is_null_float(flow, a, b):
+        return is_null
     if isinstance(b, Maybe) or a == NONE:
         a, b = b, a
     if b == NONE:

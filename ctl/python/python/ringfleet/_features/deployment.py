@@ -14,7 +14,7 @@ from .._errors import CompileError, InvalidError, RefusedError
 from .answer_code import write_model
 from .code import Module, method
 from .definition import Definition, Model
-from .filling import History, compare_counts, fill
+from .filling import History, compare_counts, fill, report_unused
 from .plan import Part, Plan, Scoring
 from .status import clocks_of, deployed_plan, has_events, set_types
 
@@ -308,5 +308,7 @@ def deploy(
     if history and any(it.is_empty for it in plan.parts):
         if cause := warm(cluster, definition, history):
             warnings.warn(f"the features are deployed without the history: {cause}", stacklevel=3)
+    elif history and old:
+        report_unused(cluster, definition, plan, history)
     elif plan.waiting:
         warnings.warn(f"{plan.waiting} are missing until `warm` has given them their history", stacklevel=3)

@@ -94,6 +94,11 @@ class _Stream:
         checks = []
         if max_ahead_ms is not None:
             checks += when(f"at_ms > ctx.now_ms() + {max_ahead_ms}", ["ctx.fail(steps.TOO_FAR_AHEAD)"])
+        if self.loaded.until_ms:
+            # A source that expects no reply may repeat the history.
+            checks += when(
+                f"e.{MODE} != steps.TELL and at_ms < {self.loaded.until_ms}", ["ctx.fail(steps.BEFORE_UNTIL)"]
+            )
         if check:
             holds = self.module.holds(check, self.values, self.schema.columns)
             checks += when(f"not {holds}", ["ctx.fail(steps.FAILS_CHECK)"])

@@ -110,6 +110,7 @@ class Features:
         Args:
             name: Any text.
             time: The column that says when each event became known. It has timestamps, dates, ISO 8601 or numbers.
+                Functions see a time in the zone in which it is given.
             schema: Maps the other columns to `float`, `int`, `bool`, `str`, `datetime` or `date`, or is a table with just
                 those. Each may be null. A `str` has up to 62 bytes, and an `rf.Bounded[str, N]` up to N.
             unit: That of times which are numbers, unless the column's name ends in one, as `at_ms` does.
@@ -342,9 +343,10 @@ class Features:
 
         Args:
             cluster: An administrator's connection.
-            history: As for `training_set`. Features that have one already ignore it.
+            history: As for `training_set`. Features that have one already ignore it; a corrected one needs `reset`.
             until: Where a first history ends, for all streams or by stream. Earlier live events then count nowhere, so
-                that a source may repeat the history. By default all of the history counts, and every live event.
+                that a source may repeat the history: `send` warns of them, those that are asked are bad, and those from
+                Kafka are passed over. It is at most `max_ahead` from now. By default all of the history counts, and every live event.
             log: Whether to keep all that is served for [`log`][ringfleet.LiveFeatures.log]; by default as before, or not.
             lanes: How many actors put the events in order, each on one core; by default 1, or as before. With several,
                 the key of the first feature chooses an event's lane, and only one caller's events of one value of that
@@ -363,7 +365,7 @@ class Features:
             RefusedError: The name is taken, the answers would outgrow a message, or the model that is serving would lose a feature before the next one can begin.
 
         Warns:
-            UserWarning: New features still lack their history.
+            UserWarning: New features still lack their history, or a different history or `until` is ignored.
 
         See the example of [`LiveFeatures`][ringfleet.LiveFeatures].
         """

@@ -10,7 +10,7 @@ import time
 import warnings
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from .. import _history
@@ -19,6 +19,7 @@ from .._progress import metered
 from .._reading import Reading
 from .._rows import account
 from .batches import batch_of, columns_of, is_in_memory, reader_of
+from .checksums import Checksums
 from .cleaning import OnSkip, Source
 from .computing import Step
 from .definition import Definition, stream_name
@@ -62,7 +63,11 @@ class History:
             read = next(Source(pyarrow.table({schema.time: [_history.time_text(end)]}), schema).read([]))
             if read.bad:
                 raise InvalidError(f"`until`: {read.bad[0]}")
-            ends[name] = int(read.nanos[0]) // 10**6
+            ends[name], ahead_ms = int(read.nanos[0]) // 10**6, definition.max_ahead_ms
+            if ahead_ms is not None and ends[name] > time.time_ns() // 10**6 + ahead_ms:
+                raise InvalidError(
+                    f"`until` is {_shown(ends[name])}, further ahead than `max_ahead`; no event of {name!r} would count before then"
+                )
         return History(rows, ends, on_skip, accept_gap)
 
     def check(self, parts: list[Part]) -> None:
@@ -134,7 +139,9 @@ def _shown(time_ms: int) -> str:
     return f"{numpy.datetime64(time_ms, 'ms')} UTC"
 
 
-def _prepared(definition: Definition, plan: Plan, name: str, parts: list[Part], history: History) -> Prepared:
+def _prepared(
+    definition: Definition, plan: Plan, name: str, parts: list[Part], history: History, checksums: Checksums
+) -> Prepared:
     stream, ahead_ms = definition.streams[name], definition.max_ahead_ms
     source, keys = Source(history.rows[name], stream._schema), [it for part in parts for it in part.by]
     room = float("inf") if is_in_memory(source.data) else _MEMORY_MIB << 20
@@ -142,11 +149,47 @@ def _prepared(definition: Definition, plan: Plan, name: str, parts: list[Part], 
     if column := plan.lane_columns.get(name):
         lane = [Step(_LANE, "int", [column], lambda _, target, values: choose_lane(plan, name, target, values))]
     prepared = Prepared(source, definition.inputs(name).values(), stream._check, keys, room, more=lane)
-    for _ in prepared.read(
+    for rows in prepared.read(
         history.on_skip, before_nanos=None if ahead_ms is None else time.time_ns() + ahead_ms * 10**6
     ):
-        pass
+        checksums.add(rows)
     return prepared
+
+
+def _checksums(definition: Definition, plan: Plan, name: str, history: History) -> Checksums:
+    """Those of the rows that a first history gives, or has given."""
+    loaded = plan.loaded.get(name, Loaded())
+    before_ms = loaded.latest_ms + 1 if loaded.rows else history.until.get(name, 2**62)
+    return Checksums(definition.streams[name]._schema, before_ms)
+
+
+def _is_corrected(loaded: Loaded, checksums: Checksums) -> bool:
+    """With more rows, some may be late events that were sent live."""
+    return checksums.rows == loaded.rows and any(
+        checksums.sums.get(name, it) != it for name, it in loaded.checksums.items()
+    )
+
+
+def _warn_ignored(plan: Plan, history: History, different: list[str]) -> None:
+    advice = "to start anew from it, deploy with reset=True"
+    for name in different:
+        warnings.warn(f"the features that have a history of {name!r} ignore this other one; {advice}", stacklevel=5)
+    for name, until_ms in history.until.items():
+        if until_ms != plan.loaded.get(name, Loaded()).until_ms:
+            warnings.warn(f"`until` of {name!r} is ignored, since its first history has ended; {advice}", stacklevel=5)
+
+
+def report_unused(cluster: Connection, definition: Definition, plan: Plan, history: History) -> None:
+    """Warns unless a history that no part takes is the first one again, or that with the live events since."""
+    different, quiet = [], replace(history, on_skip=lambda _: None)
+    for name in (it for it in history.rows if any(part.stream == it for part in plan.parts)):
+        loaded, checksums = plan.loaded.get(name, Loaded()), _checksums(definition, plan, name, history)
+        rows = _prepared(definition, plan, name, [], quiet, checksums)
+        count = sum(map(len, _before(rows, [(history.until.get(name, 2**62), 0)] * plan.lanes)))
+        counted = loaded.rows + sum(it["events"] for it in clocks_of(cluster, plan, name))
+        if checksums.rows < loaded.rows or count > counted or _is_corrected(loaded, checksums):
+            different.append(name)
+    _warn_ignored(plan, history, different)
 
 
 def _warm(cluster: Connection, plan: Plan, part: Part, prepared: Prepared, ends: list[_End]) -> None:
@@ -174,10 +217,14 @@ def fill(
     If the history does not fit, it sends nothing and returns why.
     """
     history.check(parts)
-    prepared, ends, counts = {}, {}, {}
+    if is_served and not parts:
+        report_unused(cluster, definition, plan, history)
+        return {}
+    prepared, ends, counts, different = {}, {}, {}, []
     for name in dict.fromkeys(it.stream for it in parts if it.stream in history.rows):
         own = [it for it in parts if it.stream == name]
-        rows = prepared[name] = _prepared(definition, plan, name, own, history)
+        checksums = _checksums(definition, plan, name, history)
+        rows = prepared[name] = _prepared(definition, plan, name, own, history, checksums)
         clocks = clocks_of(cluster, plan, name) if is_served else [defaultdict[str, int](int)] * plan.lanes
         cuts = ends[name] = [_cut(it, plan.loaded.get(name, Loaded()), lane) for lane, it in enumerate(clocks)]
         if any(ties for _, ties in cuts) and any(it.is_pending for it in own):
@@ -188,6 +235,7 @@ def fill(
                     "some before that; call `warm` when it has them all, or with accept_gap=True"
                 )
             _check_ties(rows, cuts)
+            different += [name] if _is_corrected(plan.loaded.get(name, Loaded()), checksums) else []
             counts[name] = sum(map(len, _before(rows, cuts)))
             continue
         ends[name] = _ends(_before(rows, [(history.until.get(name, 2**62), 0)] * plan.lanes), plan.lanes)
@@ -199,13 +247,15 @@ def fill(
             )
         ties = [count if end_ms == latest_ms else 0 for end_ms, count in ends[name]]
         until_ms = history.until.get(name, plan.loaded.get(name, Loaded()).until_ms)
-        plan.loaded[name] = Loaded(latest_ms, ties, until_ms, sum(map(len, _before(rows, ends[name]))))
+        plan.loaded[name] = Loaded(latest_ms, ties, until_ms, sum(map(len, _before(rows, ends[name]))), checksums.sums)
     compare_times({repr(name): it for name, it in prepared.items()})
     for part in parts:
         if part.stream in prepared:
             _warm(cluster, plan, part, prepared[part.stream], ends[part.stream])
     for part in (it for it in plan.parts if any(it.stream == filled.stream for filled in parts)):
         part.is_pending = part.is_empty = False
+    taken = {name: it for name, it in history.until.items() if name in plan.loaded}
+    _warn_ignored(plan, replace(history, until=taken), different)
     return counts
 
 

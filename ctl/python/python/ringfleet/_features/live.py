@@ -26,9 +26,9 @@ from .columns import NANOS, Schema, capacity
 from .definition import Definition, stream_name
 from .entry_code import MODE, message_names
 from .filling import History
-from .plan import Plan
+from .plan import Loaded, Plan
 from .status import deployed_plan, plan_hash
-from .steps import ASK, CAUSES, GET, TELL
+from .steps import ASK, BEFORE_UNTIL, CAUSES, GET, TELL
 from .streams import FeatureStream
 
 if TYPE_CHECKING:
@@ -110,7 +110,8 @@ class LiveFeatures:
     order of their times get exactly the features of a training set. Threads may share this object.
 
     An event is bad if a value does not fit its column, if its time is before 1970 or beyond `max_ahead`, if it fails
-    the stream's `check`, or if a filter or a function of the row raises. It then counts under no key.
+    the stream's `check`, or if a filter or a function of the row raises. It then counts under no key. So is one that
+    is asked with a time before the history's `until`.
 
     Attributes:
         name: That of the features.
@@ -337,6 +338,9 @@ class LiveFeatures:
         Raises:
             InvalidError: A column is absent or of a wrong type, or most rows do not fit.
             DroppedError: Most events were bad.
+
+        Warns:
+            UserWarning: Events are before the history's `until`, so they count nowhere.
         """
         import numpy
         import pyarrow
@@ -347,12 +351,14 @@ class LiveFeatures:
             _check_columns(rows, self._required(schema))
             rows = pyarrow.table({it: [_cell(rows[it])] for it in schema.used if it in rows})
         source, skips, message = Source(rows, schema), Skips(schema.name, on_skip), self._messages[schema.name]
+        early, until_ms = 0, self._plan.loaded.get(schema.name, Loaded()).until_ms
 
         def batches() -> Iterator[Any]:
-            nonlocal count
+            nonlocal count, early
             for read in source.read(self._required(schema), schema.used):
                 skips.add(read.first_row, read.bad)
                 count += len(read.whole)
+                early += int(numpy.count_nonzero(read.nanos // 10**6 < until_ms))
                 positions = first_position + read.first_row + numpy.flatnonzero(read.is_good)
                 yield batch_of(
                     _messages(read, self._plan, schema, TELL)
@@ -368,6 +374,10 @@ class LiveFeatures:
                 sent = opened.flush()
             if bad := sent.dropped.get("handler_failed"):
                 warnings.warn(f"{bad:,} of the events are bad and were skipped; see `skipped`", stacklevel=2)
+        if early:
+            warnings.warn(
+                f"{early:,} events of {schema.name!r} count nowhere; of each, {CAUSES[BEFORE_UNTIL]}", stacklevel=2
+            )
         skips.end(count)
         return sent
 
@@ -402,7 +412,8 @@ class LiveFeatures:
                 events, or another definition is deployed. Nothing has changed.
 
         Warns:
-            UserWarning: The history has given another number of events than the other features have counted.
+            UserWarning: The history has given another number of events than the other features have counted, or a
+                different history or `until` is ignored.
 
         Examples:
             >>> features = rf.Features("growing")

@@ -60,7 +60,8 @@ def _read_latest(own: str, slot: Slot, positions: Mapping[Feature, int]) -> list
     for feature in slot.features:
         target, row = f"out.v{positions[feature]}", f"{own}[known - {feature.nth}]"
         age_ms = f"m.at_ms - {row}[0] // 2"
-        value = f"{row}[1]" if feature.kind == "latest" else f"({age_ms}) / 1000"
+        # A row without a column is 1, or NaN if it counts as absent.
+        value = f"{row}[1]" if feature.kind == "latest" else f"({age_ms}) / 1000 * {row}[1]"
         is_fresh = f"{age_ms} <= {feature.window_ms}" if feature.window_ms else ""
         lines += when(f"known >= {feature.nth}", when(is_fresh, [f"{target} = {value}"]))
         lines += when(

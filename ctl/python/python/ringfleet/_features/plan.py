@@ -58,12 +58,16 @@ class Scoring:
 
 @dataclass
 class Loaded:
-    """Where a stream's history has ended: its latest time, each lane's rows of that time, and where live events begin."""
+    """Where a stream's history has ended: its latest time, each lane's rows of that time, and where live events begin.
+
+    The `checksums` of its columns tell another history from it.
+    """
 
     latest_ms: int = 0
     ties: list[int] = field(default_factory=list)
     until_ms: int = 0
     rows: int = 0
+    checksums: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass

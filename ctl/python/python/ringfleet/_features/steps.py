@@ -14,11 +14,12 @@ COUNT, READ, PAST = 1, 2, 4
 # What the sender of an event wants: an answer, none, or an answer alone without counting it.
 ASK, TELL, GET = 0, 1, 2
 # The codes with which the entry fails for a bad event.
-TOO_EARLY, TOO_FAR_AHEAD, FAILS_CHECK = 1, 2, 3
+TOO_EARLY, TOO_FAR_AHEAD, FAILS_CHECK, BEFORE_UNTIL = 1, 2, 3, 4
 CAUSES = {
     TOO_EARLY: "its time is before 1970",
     TOO_FAR_AHEAD: "its time is further ahead than `max_ahead`",
     FAILS_CHECK: "it fails the stream's `check`",
+    BEFORE_UNTIL: "its time is before the history's `until`, which only reset=True changes",
 }
 
 _EPOCH = datetime(1970, 1, 1)

@@ -119,6 +119,7 @@ class FeatureGroup:
     """The rows of a stream by key, from [`FeatureStream.groupby`][ringfleet.FeatureStream.groupby].
 
     A filter, `where`, is a dict such as `{"status": "declined", "country": ["DE", "FR"]}`, or a function of the row.
+    In every function a null float is NaN, for which `is None` holds too.
 
     Attributes:
         by: The columns of the key.
@@ -154,7 +155,7 @@ class FeatureGroup:
         """Returns a window of time that ends at each event, and includes it.
 
         Args:
-            window: Its length, such as "7d" or a `timedelta`.
+            window: Its length, such as "7d", "90min" or a `timedelta`, in whole milliseconds.
             lag: How long before the event it ends, for rows that become known late.
             closed: Which of its ends count, as in pandas. "left" leaves out the event and all of its millisecond,
                 except that buckets end with the whole bucket of the millisecond before.
@@ -189,7 +190,8 @@ class FeatureGroup:
         Args:
             column: A column of any type, or a function of the row that gives a number.
             nth: 2 is the row before the latest, and so on.
-            where: Only these rows count.
+            where: Of a stream, only these rows count. Of a table, every change applies, and a deletion or a row that
+                fails the filter counts as absent. For the last row that passed, declare the changes as a stream.
             max_age: An older row counts as absent.
             default: The value instead of a null, and of a row that is absent or deleted.
 
@@ -209,7 +211,7 @@ class FeatureGroup:
             window_ms=None if max_age is None else _length_ms("max_age", max_age),
             nth=_count("nth", nth, 200),
             default=default,
-            _inputs=(stream._input(column, kind, None), *self._flag(where)),
+            _inputs=self._remembered(column, kind, where),
             _type=kind,
         )
 
@@ -217,16 +219,19 @@ class FeatureGroup:
         """Returns the seconds since the latest row. An event does not see itself.
 
         Args:
-            where: Only these rows count.
-            default: The value if there is none.
+            where: As for `latest`.
+            default: The value if there is none, or if it is deleted.
         """
         constant(default, "float", "`default`")
-        inputs = (Input(self._stream._schema, "float"), *self._flag(where))
+        inputs = self._remembered(None, "float", where)
         return Feature("time_since_last", self._stream.name, self.by, self.on, default=default, _inputs=inputs)
 
-    def _flag(self, where: Where | None) -> list[Input]:
-        schema = self._stream._schema
-        return [] if where is None else [Input(schema, "flag", where=filter_of(where, schema))]
+    def _remembered(self, column: Value | None, kind: str, where: Where | None) -> tuple[Input, ...]:
+        """The value, and a flag if only some rows are remembered. Each row of a table replaces the one before."""
+        stream, passes = self._stream, filter_of(where, self._stream._schema)
+        if stream._key or passes is None:
+            return (stream._input(column, kind, passes),)
+        return stream._input(column, kind, None), Input(stream._schema, "flag", where=passes)
 
 
 @final
