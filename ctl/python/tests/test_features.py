@@ -419,3 +419,21 @@ def test_a_duration_is_spelled_as_in_pandas_or_its_fault_is_named() -> None:
         for given in values:
             with pytest.raises(rf.InvalidError, match=cause):
                 card.rolling(given)
+
+
+def test_files_in_different_zones_are_refused_and_keep_their_hours_as_text(tmp_path):
+    features = rf.Features("zones")
+    events = features.stream("events", time="at", schema={"card": int})
+    features["count"] = events.groupby("card").rolling("1d").count()
+    features["hour"] = lambda at: at.hour
+    times = [pd.Timestamp("2026-01-01 12:00", tz=zone) for zone in ("Europe/Berlin", "America/New_York")]
+
+    def files(values):
+        for number, value in enumerate(values):
+            pd.DataFrame({"card": [1], "at": [value]}).to_parquet(tmp_path / f"{number}.parquet")
+        return {events: tmp_path}
+
+    with pytest.raises(rf.InvalidError, match="America/New_York, but an earlier file in Europe/Berlin"):
+        features.training_set(files(times))
+    rows = features.training_set(files([it.isoformat() for it in times])).to_pandas()
+    assert (list(rows["count"]), list(rows["hour"])) == ([1, 2], [12, 12])

@@ -165,13 +165,29 @@ def _of_file(file: Path, wanted: Collection[str], is_whole: bool) -> Iterator[An
         yield from _of_csv(file, "\t" if form == "tsv" else ",", wanted, is_whole)
 
 
+def _check_zones(file: Path, batch: Any, wanted: Collection[str], zones: dict[str, str]) -> None:
+    """A column has one zone, so functions would see a later file's times in the zone of the first."""
+    import pyarrow
+
+    for field in batch.schema:
+        if field.name in wanted and pyarrow.types.is_timestamp(field.type):
+            zone = "UTC" if field.type.tz in ("Etc/UTC", "+00:00", "utc", "Z") else field.type.tz or "no zone"
+            if zones.setdefault(field.name, zone) != zone:
+                raise InvalidError(
+                    f"{file}: column {field.name!r} has times in {zone}, but an earlier file in {zones[field.name]}; "
+                    "convert them to one zone, or store them as ISO text, which keeps each offset"
+                )
+
+
 def _of_files(paths: list[str], wanted: Collection[str], is_whole: bool) -> Iterator[Any]:
     import pyarrow
 
+    zones: dict[str, str] = {}
     for path in paths:
         try:
             for file, constants in _files(Path(path)):
                 for batch in _of_file(file, wanted, is_whole):
+                    _check_zones(file, batch, wanted, zones)
                     more = {name: it for name, it in constants.items() if name not in batch.schema.names}
                     arrays = [*batch.columns, *(pyarrow.repeat(it, len(batch)) for it in more.values())]
                     yield pyarrow.RecordBatch.from_arrays(arrays, [*batch.schema.names, *more])
