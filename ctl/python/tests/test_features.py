@@ -437,3 +437,14 @@ def test_files_in_different_zones_are_refused_and_keep_their_hours_as_text(tmp_p
         features.training_set(files(times))
     rows = features.training_set(files([it.isoformat() for it in times])).to_pandas()
     assert (list(rows["count"]), list(rows["hour"])) == ([1, 2], [12, 12])
+
+
+def test_a_training_sets_rows_get_the_same_hours_as_labels(tmp_path):
+    features = rf.Features("offsets")
+    events = features.stream("events", time="at", schema={"card": int})
+    features["count"] = events.groupby("card").rolling("1d").count()
+    features["hour"] = lambda at: at.hour
+    history = tmp_path / "events.csv"
+    history.write_text("at,card\n2021-11-06 01:00:00-05:00,1\n2021-11-08 01:00:00-06:00,1\n")
+    rows = features.training_set(history).to_pandas()
+    assert list(rows.hour) == list(features.training_set(history, rows[["card", "at"]]).to_pandas().hour) == [1, 1]

@@ -24,7 +24,8 @@ def _names(given: str | Sequence[str]) -> tuple[str, ...]:
     if isinstance(given, str):
         return (given,)
     if not isinstance(given, list | tuple) or not 1 <= len(set(given)) == len(given) <= _KEY_COLUMNS_MAX:
-        raise InvalidError(f"a key is a column, or a list of up to {_KEY_COLUMNS_MAX} different ones, not {given!r}")
+        rule = f"a key is a column, or a list of up to {_KEY_COLUMNS_MAX} different ones, not {given!r}"
+        raise InvalidError(rule + ("; for a feature over all rows, add a constant column" if given == [] else ""))
     return tuple(given)
 
 
@@ -163,7 +164,7 @@ class FeatureGroup:
             capacity: It is a [`Rolling`][ringfleet.Rolling], which is exact while a key has at most so many rows from
                 the window's start to the event, and approximate beyond. Each takes 16 bytes; at most 240.
             step: Keep [`Buckets`][ringfleet.Buckets] of this width instead, for keys with many rows. The window then
-                begins at the edge of a bucket.
+                begins at the edge of a bucket, and with a `lag` also ends at one.
 
         Raises:
             InvalidError: An argument is outside these rules.

@@ -129,7 +129,9 @@ class _Job:
             columns = dict(list(columns.items())[: len(source.data.columns)])  # type: ignore[union-attr]
         if is_text:
             typed = {name: it for name, it in rows.columns.items() if name in source.schema.columns}
-            if not source.schema.unit:
+            # A column of timestamps has one zone. Text keeps the offsets that derived features saw.
+            is_read = any(source.schema.time in self.definition.reads(name) for name in self.derived)
+            if not source.schema.unit and not (is_read and rows.has_zone):
                 typed[source.schema.time] = pyarrow.array(
                     rows.nanos, pyarrow.timestamp("ns", "UTC" if rows.has_zone else None)
                 )
