@@ -2,7 +2,7 @@
 
 import ast
 import math
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
 
@@ -448,3 +448,33 @@ def test_a_training_sets_rows_get_the_same_hours_as_labels(tmp_path):
     history.write_text("at,card\n2021-11-06 01:00:00-05:00,1\n2021-11-08 01:00:00-06:00,1\n")
     rows = features.training_set(history).to_pandas()
     assert list(rows.hour) == list(features.training_set(history, rows[["card", "at"]]).to_pandas().hour) == [1, 1]
+
+
+@pytest.mark.parametrize(
+    ("at", "end"),
+    [("10:00", "14:00+02:00"), ("12:00+02:00", "12:00"), ("10:00", "12:00"), ("10:00Z", "14:00+02:00")],
+)
+def test_a_time_without_a_zone_is_utc_in_every_function(at: str, end: str) -> None:
+    f = rf.Features("zones")
+    paid = f.stream("paid", time="at", schema={"card": int, "end": datetime})
+    f["open"] = paid.groupby("card").rolling("1d", where=lambda at, end: at < end).count()
+    f["is before"] = lambda row: row.at < row.end
+    f["left"] = lambda at, end: (end - at).total_seconds()
+    f["is due"] = lambda at, end: at + timedelta(hours=2) == end
+    f["is listed"] = lambda end: end in (datetime(2026, 1, 1, 12), datetime(2027, 1, 1))
+    f["last"] = lambda at, end: max(at, end).timestamp() % 86400
+    f["hour"] = lambda at: at.astimezone(timezone(timedelta(hours=1))).hour
+    got = f.training_set(pd.DataFrame({"at": [f"2026-01-01T{at}"], "card": 1, "end": f"2026-01-01T{end}"}))
+    assert [column(got, it)[0] for it in f.names] == [1, 1, 7200, 1, 1, 43200, 11]
+
+
+def test_a_lag_of_the_latest_row_is_refused_with_advice() -> None:
+    f = spending()
+    cards = f.table("cards", key="card", time="at", schema={"card": int, "limit": float})
+    for call in (
+        lambda: cards.latest("limit", lag="7d"),
+        lambda: f.answered.groupby("card").latest("amount", lag="7d"),
+        lambda: f.answered.groupby("card").time_since_last(lag="7d"),
+    ):
+        with pytest.raises(rf.InvalidError, match="add the lag to the rows' times"):
+            call()

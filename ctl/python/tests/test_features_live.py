@@ -504,3 +504,26 @@ def test_a_function_sees_a_time_in_its_own_zone_by_every_path(cluster: rf.Connec
     got["send"] = live.answers().to_pandas()
     assert {name: it[list(wanted)].fillna(-1).to_dict("list") for name, it in got.items()} == dict.fromkeys(got, wanted)
     live.delete()
+
+
+def test_rows_ahead_that_displace_the_current_one_warn_and_a_passed_feature_is_refused(cluster: rf.Connection) -> None:
+    f = rf.Features("ahead")
+    f.stream("paid", time="at", schema={"card": int})
+    limits = f.table("limits", key="card", time="at", schema={"card": int, "limit": float})
+    f["limit"] = limits.latest("limit")
+    live, now = f.deploy(cluster, shards=1), pd.Timestamp.now("UTC")
+
+    def changes(card: int, ahead: int) -> pd.DataFrame:
+        hours = range(ahead + 1)
+        return pd.DataFrame({"at": [now + it * HOUR for it in hours], "card": card, "limit": hours})
+
+    live.send(limits, pd.concat([changes(1, 3), changes(2, 3)]))
+    assert live.get({"card": 1}) == {"limit": 0}
+    with pytest.warns(UserWarning, match="1 keys of 'limits' .* 'limit' keeps only 4"):
+        live.send(limits, changes(3, 4))
+    assert np.isnan(live.get({"card": 3})["limit"])
+
+    with pytest.raises(rf.InvalidError, match="'limit' is computed"):
+        rf.Features("ahead").connect(cluster).get({"card": 1, "limit": 9})
+    assert live.ask({"at": now, "card": 1, "limit": 9}) == live.get({"card": 1, "note": 9}) == {"limit": 0}
+    live.delete()

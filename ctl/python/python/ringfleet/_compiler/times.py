@@ -136,6 +136,13 @@ _OPERATORS: dict[tuple[str, str, str], Callable[..., Any]] = {
 }
 
 
+def _as_instant(flow: Flow, time: Time) -> Time:
+    """In the actors of `Features`, a naive datetime is in UTC. Elsewhere it is no instant, and stays as it is."""
+    if time.kind == "datetime" and flow.frames and flow.frames[0].function.__globals__.get("_NAIVE_IS_UTC"):
+        return Time(time.kind, (*time.parts[:2], FALSE))
+    return time
+
+
 def binary(flow: Flow, name: str, a: Value, b: Value) -> Value | None:
     """Compiles an operator of times. Returns None if there is none for these operands."""
     if name in ("Add", "Mult") and isinstance(b, Time) and (kind_name(a) == "timedelta" or numbers.is_number(a)):
@@ -146,6 +153,8 @@ def binary(flow: Flow, name: str, a: Value, b: Value) -> Value | None:
         symbol = numbers.SYMBOLS[name]
         flow.refuse(f"a timedelta is scaled only by an int; write `timedelta(seconds=span.total_seconds() {symbol} x)`")
     other = b.kind if isinstance(b, Time) else "int"
+    if isinstance(b, Time) and b.kind == "datetime":
+        a, b = _as_instant(flow, a), _as_instant(flow, b)
     if function := _OPERATORS.get((name, a.kind, other)):
         return calls.inline(flow, function, [a, b])
     kept = {"timedelta": ("Add", "Sub", "Mod"), "int": ("Mult", "FloorDiv")}.get(other, ())
@@ -168,6 +177,7 @@ def truth(flow: Flow, time: Time) -> Bool:
 
 def equal(flow: Flow, a: Time, b: Time) -> Bool:
     """Two datetimes are equal if both are naive or both aware, and their instants are the same."""
+    a, b = _as_instant(flow, a), _as_instant(flow, b)
     return comparisons.equal(flow, Items(a.parts[::2]), Items(b.parts[::2])) if a.kind == b.kind else FALSE
 
 
@@ -176,7 +186,7 @@ def ordered(flow: Flow, name: str, a: Time, b: Time) -> Bool:
         advice = "write `.date()` after the datetime" if "date" in (a.kind, b.kind) else "compare times of one class"
         flow.refuse(f"{a.kind} and {b.kind} have no order; {advice}")
     if a.kind == "datetime":
-        calls.inline(flow, inlined.check_alike, [a, b])
+        calls.inline(flow, inlined.check_alike, [_as_instant(flow, a), _as_instant(flow, b)])
     return comparisons.ordered(flow, name, a.parts[0], b.parts[0])
 
 
@@ -205,6 +215,7 @@ def _parts(flow: Flow, time: Value, kind: Text) -> Value:
 
 
 def _aware(flow: Flow, time: Time) -> Value:
+    time = _as_instant(flow, time)
     if as_bool(time.parts[2]).known:
         flow.refuse(f"this datetime is naive, and {_LOCAL}; write `.replace(tzinfo=timezone.utc)` first")
     flow.fault_if(as_bool(time.parts[2]), "out_of_bounds")

@@ -21,6 +21,7 @@ from ringfleet._features import steps
 
 _NAN = nan
 _NAN_IS_NONE = True  # It tells the compiler that `x is None` holds for NaN.
+_NAIVE_IS_UTC = True  # And that a time without a zone is an instant in UTC.
 _Float, _Integer, _Flag, _Time = float, int, bool, datetime
 _Int, _Bool, _Datetime, _Date, _Item = int | None, bool | None, datetime | None, date | None, rf.u64 | None
 _Byte, _Bits = rf.u8, rf.u64"""

@@ -8,6 +8,7 @@ import re
 import time as clock
 import warnings
 import zlib
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any, final
@@ -27,6 +28,7 @@ from .definition import Definition, stream_name
 from .entry_code import MODE, message_names
 from .filling import History
 from .plan import Loaded, Plan
+from .slots import slots_of
 from .status import deployed_plan, plan_hash
 from .steps import ASK, BEFORE_UNTIL, CAUSES, GET, TELL
 from .streams import FeatureStream
@@ -102,6 +104,40 @@ def _messages(rows: Rows, plan: Plan, schema: Schema, mode: int) -> dict[str, An
     return own | {schema.fields[name]: it for name, it in rows.columns.items()}
 
 
+class _RowsAhead:
+    """Counts a table's rows whose times are still to come, since enough of them displace the current row of their key."""
+
+    def __init__(self, definition: Definition, schema: Schema) -> None:
+        table = definition.streams.get(schema.name)
+        self._table, self._key = schema.name, table._key if table else ()
+        self._features = {
+            name: it
+            for name, it in definition.features.items()
+            if it._function is None and not it._is_window and (it.stream, it.by) == (schema.name, self._key)
+        }
+        self._max_ahead_ms = definition.max_ahead_ms
+        self._counts: Counter[tuple[object, ...]] = Counter()
+
+    def add(self, rows: Rows) -> None:
+        if self._features and rows.columns.keys() >= set(self._key):
+            ahead_ms = rows.nanos // 10**6 - clock.time_ns() // 10**6
+            is_ahead = (ahead_ms > 0) & (self._max_ahead_ms is None or ahead_ms <= self._max_ahead_ms)
+            keys = zip(*(rows.columns[it].filter(is_ahead).to_pylist() for it in self._key), strict=True)
+            self._counts.update(it for it in keys if None not in it and "" not in it)
+
+    def warn(self) -> None:
+        depths = {it._signature: slot.depth for slot in slots_of(self._features.values()) for it in slot.features}
+        for name, feature in self._features.items():
+            depth = depths[feature._signature]
+            if keys := sum(it > depth - feature.nth for it in self._counts.values()):
+                warnings.warn(
+                    f"{keys:,} keys of {self._table!r} have too many rows ahead of the clock: {name!r} keeps only {depth} "
+                    "rows of a key, so events of now get its default; send each row when its time has come",
+                    stacklevel=3,
+                )
+                return
+
+
 @final
 class LiveFeatures:
     """Features in a cluster, from [`Features.deploy`][ringfleet.Features.deploy] or `Features.connect`.
@@ -157,6 +193,12 @@ class LiveFeatures:
         if plan_hash(self._cluster, self.name) != self._hash:
             self._reload()
 
+    def _refresh_for(self, event: Mapping[str, Any]) -> None:
+        """One event is not worth a second ask each time."""
+        is_due = clock.monotonic() > self._checked_s + _REFRESH_S
+        if is_due and set(getattr(event, "keys", set)()) - set(self._schema(None).used):
+            self._refresh()
+
     def _required(self, schema: Schema) -> list[str]:
         """A caller from before a deployment need not know its new columns."""
         return [it for it in schema.used if it in self._first.streams.get(schema.name, schema).used]
@@ -203,17 +245,14 @@ class LiveFeatures:
         """Returns the features and score of an event of the answered stream, and counts it.
 
         Args:
-            event: A value or None for each column. Other entries are ignored.
+            event: A value or None for each column. Other entries are ignored, even one with the name of a feature or
+                score, so a row of a training set can be sent as it is.
 
         Raises:
             InvalidError: The event is bad.
             UnknownOutcomeError: No answer came in time. The event may have counted.
         """
-        # One event is not worth a second ask each time.
-        if clock.monotonic() > self._checked_s + _REFRESH_S and set(getattr(event, "keys", set)()) - set(
-            self._schema(None).used
-        ):
-            self._refresh()
+        self._refresh_for(event)
         schema = self._schema(None)
         return self._ask(schema, event, self._required(schema), ASK)
 
@@ -225,9 +264,12 @@ class LiveFeatures:
             time: Its time, unless `keys` has one; by default now. The past is known only as far as the windows reach.
 
         Raises:
-            InvalidError: A key is left out, or a value does not fit.
+            InvalidError: A key is left out, a value does not fit, or an entry has the name of a feature or score.
         """
+        self._refresh_for(keys)
         schema = self._schema(None)
+        for name in (it for it in self._names.values() if it in keys and it not in schema.columns):
+            raise InvalidError(f"{name!r} is computed by the deployment, and cannot be given a value; leave it out")
         now = datetime.now(timezone.utc) if schema.unit is None else clock.time_ns() // NANOS[schema.unit]
         event = {schema.time: now, **keys} | ({} if time is None else {schema.time: time})
         return self._ask(schema, event, [it for part in self._plan.parts for it in part.on], GET)
@@ -267,7 +309,7 @@ class LiveFeatures:
         """Counts events of the answered stream in the order of their rows, and answers each.
 
         Args:
-            rows: A table, paths of files, or an [`Input`][ringfleet.Input].
+            rows: A table, paths of files, or an [`Input`][ringfleet.Input]. Other columns are ignored, as by `ask`.
             on_skip: As for [`training_set`][ringfleet.Features.training_set].
 
         Returns:
@@ -340,7 +382,8 @@ class LiveFeatures:
             DroppedError: Most events were bad.
 
         Warns:
-            UserWarning: Events are before the history's `until`, so they count nowhere.
+            UserWarning: Events are before the history's `until`, so they count nowhere. Or this call has so many rows
+                of a table's key ahead of the clock that they displace the current one, for a `latest` that is defined here.
         """
         import numpy
         import pyarrow
@@ -352,12 +395,14 @@ class LiveFeatures:
             rows = pyarrow.table({it: [_cell(rows[it])] for it in schema.used if it in rows})
         source, skips, message = Source(rows, schema), Skips(schema.name, on_skip), self._messages[schema.name]
         early, until_ms = 0, self._plan.loaded.get(schema.name, Loaded()).until_ms
+        ahead = _RowsAhead(self._definition, schema)
 
         def batches() -> Iterator[Any]:
             nonlocal count, early
             for read in source.read(self._required(schema), schema.used):
                 skips.add(read.first_row, read.bad)
                 count += len(read.whole)
+                ahead.add(read)
                 early += int(numpy.count_nonzero(read.nanos // 10**6 < until_ms))
                 positions = first_position + read.first_row + numpy.flatnonzero(read.is_good)
                 yield batch_of(
@@ -378,6 +423,7 @@ class LiveFeatures:
             warnings.warn(
                 f"{early:,} events of {schema.name!r} count nowhere; of each, {CAUSES[BEFORE_UNTIL]}", stacklevel=2
             )
+        ahead.warn()
         skips.end(count)
         return sent
 

@@ -52,6 +52,15 @@ def _length_ms(name: str, duration: Duration) -> int:
     return length_ms
 
 
+def _refuse_lag(lag: object) -> None:
+    if lag is not None:
+        raise InvalidError(
+            "only `rolling` takes a `lag`, since a deployment keeps just the last few rows of a key. Use a statistic of "
+            "`rolling(window, lag=...)`, or add the lag to the rows' times, and hold each row back from `deploy` and "
+            "`send` until its new time has come"
+        )
+
+
 @final
 class FeatureStream:
     """Events or the changes of a table, from [`Features.stream`][ringfleet.Features.stream] or `Features.table`.
@@ -91,13 +100,18 @@ class FeatureStream:
         check_key(self._schema, _names(by))
         return FeatureGroup(self, _names(by), _names(by if on is None else on))
 
-    def latest(self, column: Value, *, max_age: Duration | None = None, default: object = None) -> Feature:
+    def latest(
+        self, column: Value, *, max_age: Duration | None = None, default: object = None, lag: None = None
+    ) -> Feature:
         """Returns a column of a table's latest row. It is short for `groupby(key).latest(...)`.
+
+        A deployment keeps the 4 rows of a key with the latest times. An event older than all of them gets the default.
 
         Args:
             column: The column, or a function of the row that gives a number.
             max_age: An older row counts as absent.
             default: The value instead of a null, and of a row that is absent or deleted.
+            lag: Refused, as by [`FeatureGroup.latest`][ringfleet.FeatureGroup.latest].
 
         Raises:
             InvalidError: This is no table, or it has no such column.
@@ -106,7 +120,7 @@ class FeatureStream:
         """
         if not self._key:
             raise InvalidError(f"{self.name!r} is no table; write `groupby(key).latest(column)`")
-        return self.groupby(self._key).latest(column, max_age=max_age, default=default)
+        return self.groupby(self._key).latest(column, max_age=max_age, default=default, lag=lag)
 
     def _input(self, column: Value | None, kind: str, where: Filter | None) -> Input:
         given = column if column is None or isinstance(column, str) else Function(column)
@@ -185,8 +199,12 @@ class FeatureGroup:
         where: Where | None = None,
         max_age: Duration | None = None,
         default: object = None,
+        lag: None = None,
     ) -> Feature:
         """Returns a column of the latest row, even if it is null there. An event does not see itself.
+
+        A deployment keeps the `nth` + 3 rows of a key with the latest times, even if those are still to come. So an
+        event that arrives behind more than 3 later rows gets the default, unlike in a training set.
 
         Args:
             column: A column of any type, or a function of the row that gives a number.
@@ -195,10 +213,12 @@ class FeatureGroup:
                 fails the filter counts as absent. For the last row that passed, declare the changes as a stream.
             max_age: An older row counts as absent.
             default: The value instead of a null, and of a row that is absent or deleted.
+            lag: Refused. Add it to the rows' times, and give a deployment each row only once its new time has come.
 
         Raises:
             InvalidError: There is no such column, or `default` does not fit it.
         """
+        _refuse_lag(lag)
         stream, name = self._stream, column if isinstance(column, str) else None
         kind = "float" if name is None else stream._schema.type_of(name)
         kind = {"time": "datetime", "seconds": "float", "ticks": "int"}.get(kind, kind)
@@ -216,13 +236,15 @@ class FeatureGroup:
             _type=kind,
         )
 
-    def time_since_last(self, *, where: Where | None = None, default: float | None = None) -> Feature:
-        """Returns the seconds since the latest row. An event does not see itself.
+    def time_since_last(self, *, where: Where | None = None, default: float | None = None, lag: None = None) -> Feature:
+        """Returns the seconds since the latest row. An event does not see itself, and rows are kept as for `latest`.
 
         Args:
             where: As for `latest`.
             default: The value if there is none, or if it is deleted.
+            lag: Refused, as by `latest`.
         """
+        _refuse_lag(lag)
         constant(default, "float", "`default`")
         inputs = self._remembered(None, "float", where)
         return Feature("time_since_last", self._stream.name, self.by, self.on, default=default, _inputs=inputs)
