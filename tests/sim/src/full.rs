@@ -142,7 +142,7 @@ mod tests {
         let all: Vec<Piece> = pieces().collect();
         let count = |depth, twice| all.iter().filter(|piece| (piece.depth, piece.twice) == (depth, twice)).count();
         assert_eq!((count(Depth::T1, false), count(Depth::T2, false)), (20_000, 1_000));
-        assert_eq!((count(Depth::T1, true), count(Depth::T2, true)), (751, 249));
+        assert_eq!((count(Depth::T1, true), count(Depth::T2, true)), (750, 250));
         let distinct: BTreeSet<_> =
             all.iter().map(|piece| (piece.scenario.name, piece.seed, piece.depth.name(), piece.twice)).collect();
         assert_eq!(distinct.len(), all.len());
