@@ -98,10 +98,15 @@ fn long_messages_publishes_broadcasts_and_exports_survive_migrations_a_join_and_
                     session.tell_to(Scribe::at(key), &Note::new(rounds.get(), 3)).await?;
                 }
                 session.broadcast_to::<Scribe, _>(SCRIBE, &Mark { notes: rounds.get() }).await?;
+                // An export does not wait for earlier tells, and the first round activates the actors.
+                if rounds.get() == 1 {
+                    session.flush().await?;
+                }
                 if rounds.get() % 4 == 0 {
                     let note: Note = session.ask_of(Scribe::at(rounds.get() % KEYS), &LastNote {}, PATIENCE).await?;
                     ensure!(note == Note::new(rounds.get(), 0), "{note:?}");
-                    ensure!(exported(&session, SCRIBE).await?.len() as u64 == KEYS, "an export lacks actors");
+                    let actors = exported(&session, SCRIBE).await?;
+                    ensure!(actors.len() as u64 == KEYS, "the export of round {} has only {actors:?}", rounds.get());
                 }
             }
             session.flush().await?;
