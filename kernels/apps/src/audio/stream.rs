@@ -1,7 +1,8 @@
 //! `audio.stream`: one stereo stream.
 //!
 //! The left channel is the real part of one complex transform, and the right one its imaginary part. The four frames of a block
-//! are transformed together, so that the innermost loops are vectors.
+//! are transformed together. The frame is the last variable of the busiest loops, so it runs along a CPU's vectors, and neighbouring
+//! threads of a GPU touch neighbouring words.
 
 use std::f64::consts::PI;
 
@@ -99,26 +100,24 @@ impl Stream {
             self.last[n] = self.input[BLOCK + n];
         }
         let mut time: Points = ctx.scratch();
-        for n in par(0..QUARTER) {
+        for (n, frame) in par(0..QUARTER, 0..FRAMES) {
             for k in 0..4_usize {
-                for frame in 0..FRAMES {
-                    time[n][k].re[frame] = self.window[4 * n + k] * self.input[frame * HOP + 4 * n + k][0];
-                    time[n][k].im[frame] = self.window[4 * n + k] * self.input[frame * HOP + 4 * n + k][1];
-                }
+                let (weight, at) = (self.window[4 * n + k], frame * HOP + 4 * n + k);
+                let (left, right) = (self.input[at][0], self.input[at][1]);
+                time[n][k].re[frame] = weight * left;
+                time[n][k].im[frame] = weight * right;
             }
         }
         Self::transform(&mut time, &mut self.spectrum, &self.roots);
         self.update_gains();
         // With real and imaginary parts swapped before and after it, the same transform is the inverse.
-        for n in par(0..QUARTER) {
-            for k in 0..4_usize {
-                let bin = 4 * n + k;
-                let (point, gains) = (Self::result(&self.spectrum, bin), self.bins[bin.min(FRAME - bin)].gains);
-                for frame in 0..FRAMES {
-                    time[n][k].re[frame] = gains[frame] * point.im[frame];
-                    time[n][k].im[frame] = gains[frame] * point.re[frame];
-                }
-            }
+        for (n, k, frame) in par(0..QUARTER, 0..4, 0..FRAMES) {
+            let bin = 4 * n + k;
+            let (row, column) = (Self::row_of(bin), bin >> 8 & 3);
+            let (re, im) = (self.spectrum[row][column].re[frame], self.spectrum[row][column].im[frame]);
+            let gain = self.bins[bin.min(FRAME - bin)].gains[frame];
+            time[n][k].re[frame] = gain * im;
+            time[n][k].im[frame] = gain * re;
         }
         Self::transform(&mut time, &mut self.spectrum, &self.roots);
         self.overlap_add();
@@ -145,31 +144,38 @@ impl Stream {
     /// Pease's form of decimation in frequency: every stage reads the same places, and writes neighbours.
     fn stage(to: &mut Points, from: &Points, roots: &[[f32; 2]; FRAME], shift: u32) {
         let mask = (QUARTER - 1) >> shift << shift;
-        for n in par(0..QUARTER) {
-            let (row, column, turn) = (n / 4, n % 4, n & mask);
-            let (a, b) = (from[row][column], from[row + QUARTER / 4][column]);
-            let (c, d) = (from[row + QUARTER / 2][column], from[row + 3 * QUARTER / 4][column]);
-            let (first, second, third) = (roots[turn], roots[2 * turn], roots[3 * turn]);
-            for frame in 0..FRAMES {
-                let (sum_re, sum_im) = (a.re[frame] + c.re[frame], a.im[frame] + c.im[frame]);
-                let (gap_re, gap_im) = (a.re[frame] - c.re[frame], a.im[frame] - c.im[frame]);
-                let (odd_re, odd_im) = (b.re[frame] + d.re[frame], b.im[frame] + d.im[frame]);
-                let (cut_re, cut_im) = (b.re[frame] - d.re[frame], b.im[frame] - d.im[frame]);
-                to[n][0].re[frame] = sum_re + odd_re;
-                to[n][0].im[frame] = sum_im + odd_im;
-                to[n][1].re[frame] = (gap_re + cut_im) * first[0] - (gap_im - cut_re) * first[1];
-                to[n][1].im[frame] = (gap_re + cut_im) * first[1] + (gap_im - cut_re) * first[0];
-                to[n][2].re[frame] = (sum_re - odd_re) * second[0] - (sum_im - odd_im) * second[1];
-                to[n][2].im[frame] = (sum_re - odd_re) * second[1] + (sum_im - odd_im) * second[0];
-                to[n][3].re[frame] = (gap_re - cut_im) * third[0] - (gap_im + cut_re) * third[1];
-                to[n][3].im[frame] = (gap_re - cut_im) * third[1] + (gap_im + cut_re) * third[0];
-            }
+        for (n, frame) in par(0..QUARTER, 0..FRAMES) {
+            let (a, column, turn) = (n / 4, n % 4, n & mask);
+            let (b, c, d) = (a + QUARTER / 4, a + QUARTER / 2, a + 3 * QUARTER / 4);
+            // Every load comes before the first store, so that a GPU waits for memory once.
+            let (a_re, a_im) = (from[a][column].re[frame], from[a][column].im[frame]);
+            let (b_re, b_im) = (from[b][column].re[frame], from[b][column].im[frame]);
+            let (c_re, c_im) = (from[c][column].re[frame], from[c][column].im[frame]);
+            let (d_re, d_im) = (from[d][column].re[frame], from[d][column].im[frame]);
+            let (first_re, first_im) = (roots[turn][0], roots[turn][1]);
+            let (second_re, second_im) = (roots[2 * turn][0], roots[2 * turn][1]);
+            let (third_re, third_im) = (roots[3 * turn][0], roots[3 * turn][1]);
+            let (sum_re, sum_im, gap_re, gap_im) = (a_re + c_re, a_im + c_im, a_re - c_re, a_im - c_im);
+            let (odd_re, odd_im, cut_re, cut_im) = (b_re + d_re, b_im + d_im, b_re - d_re, b_im - d_im);
+            to[n][0].re[frame] = sum_re + odd_re;
+            to[n][0].im[frame] = sum_im + odd_im;
+            to[n][1].re[frame] = (gap_re + cut_im) * first_re - (gap_im - cut_re) * first_im;
+            to[n][1].im[frame] = (gap_re + cut_im) * first_im + (gap_im - cut_re) * first_re;
+            to[n][2].re[frame] = (sum_re - odd_re) * second_re - (sum_im - odd_im) * second_im;
+            to[n][2].im[frame] = (sum_re - odd_re) * second_im + (sum_im - odd_im) * second_re;
+            to[n][3].re[frame] = (gap_re - cut_im) * third_re - (gap_im + cut_re) * third_im;
+            to[n][3].im[frame] = (gap_re - cut_im) * third_im + (gap_im + cut_re) * third_re;
         }
     }
 
     /// Result `n` of a transform, whose index has its five digits to base 4 reversed.
     fn result(points: &Points, n: usize) -> Point {
-        points[(n & 3) << 6 | (n & 12) << 2 | (n & 48) >> 2 | (n & 192) >> 6][n >> 8 & 3]
+        points[Self::row_of(n)][n >> 8 & 3]
+    }
+
+    /// The row of result `n`.
+    fn row_of(n: usize) -> usize {
+        (n & 3) << 6 | (n & 12) << 2 | (n & 48) >> 2 | (n & 192) >> 6
     }
 
     fn update_gains(&mut self) {
