@@ -1,5 +1,7 @@
 //! What one iteration of a stream's parallel loop computes, in `f32`.
 
+use std::f32::consts::LOG2_E;
+
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::random::philox;
 
@@ -54,13 +56,55 @@ pub struct Loss {
     pub blocks: u32,
 }
 
+/// Two parts of ln 2. Small multiples of the first are exact.
+const LN_2_HIGH: f32 = 0.693_145_75;
+const LN_2_LOW: f32 = 1.428_606_8e-6;
+
+/// The bits of `math::f32::exp`. Without its branches, a GPU overlaps the two paths of a pair.
+#[device_fn]
+fn branchless_exp(any: f32) -> f32 {
+    let x = any.clamp(-104.0, 89.0);
+    // The sum has the nearest integer in its lowest bits.
+    let rounded = x * LOG2_E + 12_582_912.0;
+    let k = rounded - 12_582_912.0;
+    let high = x - k * LN_2_HIGH;
+    let low = k * LN_2_LOW;
+    let r = high - low;
+    let p = 1.388_888_9e-3 + r * 1.984_127e-4;
+    let p = 8.333_334e-3 + r * p;
+    let p = 4.166_666_8e-2 + r * p;
+    let p = 0.166_666_67 + r * p;
+    let p = 0.5 + r * p;
+    let y = 1.0 + (high + (r * r * p - low));
+    // 2^k is the product of two normal numbers, whose biased exponents add up to k + 254.
+    let exponents = rounded.to_bits().wrapping_sub(0x4b3f_ff02);
+    let half = exponents >> 1;
+    y * f32::from_bits(half << 23) * f32::from_bits(exponents.wrapping_sub(half) << 23)
+}
+
+/// The bits of `math::f32::ln`, if `x` is positive, finite and not subnormal.
+#[device_fn]
+fn branchless_ln(x: f32) -> f32 {
+    // A mantissa above the square root of 2 carries into the exponent, and is halved.
+    let bits = x.to_bits().wrapping_add(0x004a_fb0c);
+    let k = (bits >> 23) as f32 - 127.0;
+    let f = f32::from_bits((bits & 0x7f_ffff).wrapping_add(0x3f35_04f4)) - 1.0;
+    let s = f / (2.0 + f);
+    let z = s * s;
+    let p = 0.285_714_3 + z * 0.222_222_22;
+    let p = 0.4 + z * p;
+    let p = 0.666_666_7 + z * p;
+    let h = 0.5 * f * f;
+    k * LN_2_HIGH - ((h - (s * (h + z * p) + k * LN_2_LOW)) - f)
+}
+
 /// A standard normal number from 24 of the bits, within 5.42 of zero.
 ///
 /// The polynomials are those of M. Giles, "Approximating the erfinv function", GPU Computing Gems, 2011.
 #[device_fn]
 pub fn normal(bits: u32) -> f32 {
     let tails = ((bits & 0x7f_ffff) as f32 + 0.5) * (1.0 / 8_388_608.0);
-    let w = -math::f32::ln(tails * (2.0 - tails));
+    let w = -branchless_ln(tails * (2.0 - tails));
     let p = if w < 5.0 {
         let w = w - 2.5;
         let p = 3.432_739_4e-7 + w * 2.810_226_4e-8;
@@ -106,7 +150,7 @@ const START: Path = Path { walk: 0.0, first: 0.0, prices: 0.0, logs: 0.0, walked
 fn advance(path: &mut Path, contract: &Contract, step: f32, number: f32) {
     let walk = path.walk + number;
     let log = contract.drift * step + contract.diffusion * walk;
-    let price = math::f32::exp(log);
+    let price = branchless_exp(log);
     if step == 1.0 {
         path.first = number;
     }
@@ -124,11 +168,11 @@ fn outcome(path: &Path, contract: &Contract) -> [f32; 8] {
     let share = 1.0 / steps;
     let average = path.prices * share;
     let gain = sign * (average - contract.strike);
-    let weight = if shift == 0.0 { 1.0 } else { math::f32::exp(shift * (0.5 * steps * shift - path.walk)) };
+    let weight = if shift == 0.0 { 1.0 } else { branchless_exp(shift * (0.5 * steps * shift - path.walk)) };
     let control = if contract.steps == 1 {
         average
     } else {
-        (sign * (math::f32::exp(path.logs * share) - contract.strike)).max(0.0)
+        (sign * (branchless_exp(path.logs * share) - contract.strike)).max(0.0)
     };
     let paid = if gain > 0.0 { weight } else { 0.0 };
     let (walked, timed) = (contract.diffusion * path.walked * share, path.timed * share);
@@ -193,7 +237,7 @@ pub fn scenario(model: &Loss, counter: [u32; 3], key: [u32; 2]) -> [f32; SUMS] {
     }
     let mut sums = [0.0_f32; SUMS];
     if loss > model.threshold {
-        let weight = math::f32::exp(model.offset - model.twist * loss);
+        let weight = branchless_exp(model.offset - model.twist * loss);
         for at in 0..THRESHOLDS {
             if loss > model.threshold + model.spacing * at as f32 {
                 sums[at] = weight;
@@ -205,4 +249,24 @@ pub fn scenario(model: &Loss, counter: [u32; 3], key: [u32; 2]) -> [f32; SUMS] {
         sums[10] = excess * excess;
     }
     sums
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_actor::math::f32::{exp, ln};
+
+    use super::{branchless_exp, branchless_ln};
+
+    #[test]
+    fn the_branchless_functions_have_the_bits_of_the_library() {
+        let edges = [89.0, 88.7, -104.0, -103.9, 1.0, f32::INFINITY, f32::NEG_INFINITY];
+        let near_root = (0x3f35_04f0..0x3f35_04f8).map(f32::from_bits);
+        for x in (0..=u32::MAX).step_by(40_009).map(f32::from_bits).chain(edges).chain(near_root) {
+            let ours = branchless_exp(x).run().expect("no fault");
+            assert!(ours.to_bits() == exp(x).to_bits() || (x.is_nan() && ours.is_nan()), "exp({x})");
+            if x.is_normal() && x > 0.0 {
+                assert_eq!(branchless_ln(x).run().expect("no fault").to_bits(), ln(x).to_bits(), "ln({x})");
+            }
+        }
+    }
 }
