@@ -4,7 +4,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use ringfleet_commands::app::App;
 use ringfleet_commands::cmd::self_test;
-use ringfleet_config::error::CtlResult;
+use ringfleet_config::error::{CtlError, CtlResult};
 use ringfleet_gpu::process::self_test::path_names;
 
 /// A command that takes `--devices` and `-o json`, and exits with 0 only if its checks have passed.
@@ -92,17 +92,25 @@ pub struct KernelsArgs {
     /// Which GPU, as the driver counts.
     #[arg(long, value_name = "N")]
     gpu: u32,
+    /// Also build a kernel for each of these linked types, separated by commas, as `bench app` needs it.
+    #[arg(long, value_name = "TYPES", value_delimiter = ',')]
+    also: Vec<String>,
     #[command(flatten)]
     choice: Choice,
 }
 
 /// Builds the kernels of the chosen steps side by side, those of the first step first.
-pub fn build_kernels(app: &App, KernelsArgs { gpu, choice }: &KernelsArgs) -> CtlResult {
+pub fn build_kernels(app: &App, KernelsArgs { gpu, also, choice }: &KernelsArgs) -> CtlResult {
     let paths: Vec<&str> = match (choice.has(&SELF_TEST), choice.command(&SELF_TEST).split_once("--only ")) {
         (false, _) => Vec::new(),
         (true, Some((_, only))) => only.split(',').collect(),
         (true, None) => path_names().collect(),
     };
-    let types: Vec<&str> = STEPS.iter().filter(|step| choice.has(step)).flat_map(|step| step.types).copied().collect();
+    if let Some(name) = also.iter().find(|name| app.types.iter().all(|ty| ty.name != name.as_str())) {
+        return Err(CtlError::usage("reading the command line", format!("actor type {name} is not in this build")));
+    }
+    let of_steps = STEPS.iter().filter(|step| choice.has(step)).flat_map(|step| step.types).copied();
+    let mut types: Vec<&str> = of_steps.collect();
+    types.extend(also.iter().map(String::as_str));
     self_test::build_kernels(app, *gpu, &paths, &types)
 }
