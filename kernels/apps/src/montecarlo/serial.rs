@@ -1,6 +1,6 @@
 //! The sums of a job from plain loops on one thread, added in the documented orders of parallel loops and reductions.
 //!
-//! It shares only `exp`, `ln` and `fold` with the actors.
+//! It shares only `fold` with the actors.
 
 use ringfleet_actor::math::f32::{exp, ln};
 use ringfleet_actor::reduction::fold;
