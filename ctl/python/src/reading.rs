@@ -226,6 +226,11 @@ impl Chunks {
         matches!(&self.0, Source::Table { unread: Some(batch), .. } if batch.num_rows() > CHUNK_ROWS)
     }
 
+    /// What is left of the batch of a table that the last rows came from.
+    pub fn rest(&self) -> Option<&RecordBatch> {
+        if let Source::Table { unread, .. } = &self.0 { unread.as_ref() } else { None }
+    }
+
     /// The file that the last rows came from.
     pub fn file(&self) -> Option<&Path> {
         if let Source::Files(loader) = &self.0 { loader.file() } else { None }

@@ -6,7 +6,9 @@ import json
 
 import numpy as np
 import pandas as pd
+import polars as pl
 import pyarrow as pa
+import pyarrow.dataset as ds
 import pytest
 import ringfleet as rf
 from bank import GROWN, account, local_cluster, open_bank, totals, until
@@ -79,6 +81,22 @@ def test_a_producer_resumes_each_partition_and_fences_its_predecessor(cluster, s
     assert totals(cluster, name) == (11_030, 11_030)
 
 
+def test_positions_out_of_order_send_nothing_so_a_sorted_repeat_loses_no_row(cluster):
+    name, count = deployed(cluster, bank), 10_000
+    frame = pays(0, count).assign(lsn=[*range(1, count), 0])
+    whole = pa.Table.from_pandas(frame, preserve_index=False)
+    parts = pa.Table.from_batches(whole.to_batches(3000))
+    with cluster.producer(name, "feed") as producer:
+        for table in frame, parts, ds.dataset(parts), pl.from_arrow(parts).lazy(), whole.to_reader():
+            with pytest.raises(rf.InvalidError, match=f"has reached {count} before 0"):
+                producer.send_table("Pay", table, positions="lsn")
+            assert producer.flush().read == 0
+        producer.send_table("Pay", whole.sort_by("lsn"), positions="lsn")
+        assert terms(producer.flush()) == (count, count, 0, {}, {})
+        with pytest.raises(rf.InvalidError, match="a repeat skips.* below position 9001 "):
+            producer.send_table("Pay", parts.to_reader(), positions="lsn", partition=1)
+
+
 def test_bad_positions_and_rows_are_refused_and_a_corrected_table_continues(cluster):
     name = deployed(cluster, bank)
     with cluster.producer(name, "feed") as producer:
@@ -89,8 +107,8 @@ def test_bad_positions_and_rows_are_refused_and_a_corrected_table_continues(clus
             (pays(10, 20), {"positions": 2**64 - 2, "partition": 2**32 - 2}, "reserved"),
             (pays(10, 20), {"positions": "lsn"}, "no column `lsn`"),
             (pays(10, 20).assign(lsn=1.5), {"positions": "lsn"}, "not Float64"),
-            (pays(10, 13).assign(lsn=[10, -1, 12]), {"positions": "lsn"}, "negative.* below position 11 "),
-            (pays(10, 13).assign(lsn=[10, 11, 11]), {"positions": "lsn"}, "must ascend.* below position 12 "),
+            (pays(10, 13).assign(lsn=[10, -1, 12]), {"positions": "lsn"}, "negative.* no row was sent"),
+            (pays(10, 13).assign(lsn=[10, 11, 11]), {"positions": "lsn"}, "must ascend.* no row was sent"),
             (pays(10, 14).assign(cents=[1, 1, 1, 0.5]), {"positions": 10}, "row 4, column `cents`.* position 13 "),
         ]:
             with pytest.raises(rf.InvalidError, match=words):

@@ -71,14 +71,18 @@ class _Base:
         given = (
             positions if isinstance(positions, str) else _number("`positions`, unless it is a column,", positions, 64)
         )
-        partition, used = _number("a partition", partition, 32), None
+        partition, used, column = _number("a partition", partition, 32), None, None
         if reading.names is not None:
             used = yield self._connection.used_columns(self._set, reading, reading.names)
             if isinstance(given, str) and given in reading.names:
-                used = sorted({*used, reading.names.index(given)})
-        source, may_repeat = (reading, reading.source(used)), partition in self._interrupted
+                column = reading.names.index(given)
+        source, ahead = (
+            (reading.source(used), None) if column is None else reading.source_and_column(used or [], column)
+        )
+        may_repeat = partition in self._interrupted
         try:
-            rows = yield from self._work(self._native.send_table(source, key_form, partition, given, may_repeat))
+            sending = self._native.send_table((reading, source), key_form, partition, given, may_repeat, ahead)
+            rows = yield from self._work(sending)
         except (GeneratorExit, KeyboardInterrupt):
             self._interrupted.add(partition)
             raise
@@ -210,7 +214,8 @@ class Producer(_Base):
             The counts since the open.
 
         Raises:
-            InvalidError: A value or a position is wrong.
+            InvalidError: A value or a position is wrong. All positions are checked before any row is sent, but in a
+                stream that can be read only once, those of one batch.
         """
         return self._run(self._send_table(Reading(message, table, key, options), positions, partition, key_form))
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Sized
 from typing import Any, Literal, Protocol, TypeAlias, TypedDict
 
-from ._convert import arrow_stream, column_names, noted_indexes
+from ._convert import arrow_stream, column_names, is_a, noted_indexes
 from ._errors import InvalidError
 from ._models import Unpack
 from ._objects import message_name
@@ -139,3 +140,13 @@ class Reading:
     def source(self, used: list[int] | None) -> object:
         """The paths, or the Arrow stream of the columns at these positions of `names`."""
         return arrow_stream(self._data, used) if self._paths is None else self._paths
+
+    def source_and_column(self, used: list[int], column: int) -> tuple[object, object]:
+        """The Arrow stream of these columns and a further one, and a stream of that one alone."""
+        data: Any = self._data
+        used = sorted({*used, column})
+        if is_a(data, "polars", "LazyFrame"):
+            # A second run of the query might give another order.
+            data = data.select(sys.modules["polars"].nth(at) for at in used).collect()
+            used, column = list(range(len(used))), used.index(column)
+        return arrow_stream(data, used), arrow_stream(data, [column])

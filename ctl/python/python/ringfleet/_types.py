@@ -302,7 +302,7 @@ class Batch(Table):
     """Messages of a durable topic that are all of one kind, in the order of their offsets.
 
     The columns are `offset`, `timestamp`, `set` and `key`, and then the fields. Where a field has one of those names,
-    the other column has `_` in front.
+    the other column has `_` in front. `timestamp >> 16` is in milliseconds since 1970.
 
     Attributes:
         message: The messages' name.

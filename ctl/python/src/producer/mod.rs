@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyo3::prelude::*;
+use pyo3::types::PyCapsule;
 use ringfleet_client::event_time::{Supply, WARM_PRODUCER, Watermarker, Writer};
 use ringfleet_client::rows::{FailedActors, total};
 use ringfleet_client::{ProducerError, Record};
@@ -20,7 +21,7 @@ use tokio::sync::Mutex;
 
 use self::paced::Paced;
 use self::table::{Chunk, Positions, Table};
-use crate::arrow::Batches;
+use crate::arrow::{self, Batches, Stream};
 use crate::connection::{Cluster, key_form};
 use crate::ended::ended;
 use crate::error::{Error, Kind, Result};
@@ -58,7 +59,7 @@ struct State {
 /// What a call from Python asks for.
 enum Call {
     /// The flag says that the partition's last call was interrupted, so its caller may not have seen it succeed.
-    Send(Box<Input>, KeyForm, u32, Positions, bool),
+    Send(Box<(Input, Option<Stream>)>, KeyForm, u32, Positions, bool),
     Advance(u32, u64),
     Check,
     Flush,
@@ -161,12 +162,11 @@ impl Producer {
         partition: u32,
         positions: Positions,
         may_repeat: bool,
+        ahead: Option<Bound<'_, PyCapsule>>,
     ) -> PyResult<Pending> {
         self.0.check_partition(partition)?;
-        Ok(run(
-            self.0.clone(),
-            Call::Send(Box::new(Input::new(input)?), key_form(form)?, partition, positions, may_repeat),
-        ))
+        let input = Box::new((Input::new(input)?, ahead.as_ref().map(arrow::import).transpose()?));
+        Ok(run(self.0.clone(), Call::Send(input, key_form(form)?, partition, positions, may_repeat)))
     }
 
     fn advance(&self, partition: u32, next: u64) -> PyResult<Pending> {

@@ -11,10 +11,15 @@ use pyo3::prelude::*;
 use ringfleet_config::by_name::NamedSet;
 use ringfleet_records::{KeyForm, Layout, Rows, TimeField};
 
+use crate::arrow::Stream;
 use crate::error::{Error, Kind, Result};
 use crate::pending::env;
 use crate::reading::{Chunks, Input, TIME_HINT};
 use crate::rows::Timing;
+
+/// For a stream whose fault shows only after some of its batches have been sent.
+const SKIPPED_ADVICE: &str =
+    "; a repeat skips every position that earlier batches have passed, so send missing rows in another partition";
 
 #[derive(FromPyObject)]
 pub enum Positions {
@@ -57,6 +62,39 @@ pub struct Table {
 struct Source {
     chunks: Chunks,
     positions: Positions,
+    order: Order,
+    has_sent: bool,
+}
+
+/// Rows are checked before they are sent, as far ahead as they can be seen: the set skips what lies below a position that it has taken.
+#[derive(Clone, Copy)]
+struct Order {
+    partition: u32,
+    /// The position after those that were checked.
+    end: u64,
+}
+
+impl Order {
+    fn check(&mut self, cells: &[Option<u64>]) -> Result<()> {
+        for cell in cells {
+            let position = cell.filter(|it| *it < u64::MAX);
+            let position = position.ok_or_else(|| Kind::Invalid.because("a position is null, negative or too large"))?;
+            let Self { partition, end } = *self;
+            if position < end {
+                let cause = format!("positions must ascend, but partition {partition} has reached {end} before {position}");
+                return Err(Kind::Invalid.because(cause));
+            }
+            self.end = position + 1;
+        }
+        Ok(())
+    }
+
+    fn check_whole(mut self, mut stream: Stream, name: &str) -> Result<()> {
+        let checked = stream.try_for_each(|batch| {
+            self.check(&position_column(&batch.map_err(|error| Kind::Invalid.because(error))?, name)?)
+        });
+        checked.map_err(|Error { kind, message }| kind.because(message + "; no row was sent"))
+    }
 }
 
 /// `None` for a null or a negative number.
@@ -78,29 +116,38 @@ fn position_column(batch: &RecordBatch, name: &str) -> Result<Vec<Option<u64>>> 
 impl Source {
     fn read(&mut self) -> Read {
         let mut rows = Rows::new();
-        let (cells, mut has_more) = match &mut self.positions {
+        let (cells, has_more) = match &mut self.positions {
             Positions::From(next) => {
                 let has_more = self.chunks.fill(&mut rows);
                 let cells = Vec::from_iter((0..rows.len() as u64).map(|at| next.checked_add(at)));
                 *next = next.saturating_add(rows.len() as u64);
-                (Ok(cells), has_more)
+                (self.order.check(&cells).map(|()| cells), has_more)
             }
             Positions::Column(name) => {
-                let mut cells = Err(Kind::Invalid.because("positions: files need a number, not a column"));
-                let has_more = self.chunks.fill_seeing(&mut rows, |batch| cells = position_column(batch, name));
+                let (is_new_batch, mut seen) = (self.chunks.rest().is_none(), None);
+                let has_more = self.chunks.fill_seeing(&mut rows, |batch| seen = Some(position_column(batch, name)));
+                let cells = match seen {
+                    None if rows.is_empty() => Ok(Vec::new()),
+                    None => Err(Kind::Invalid.because("positions: files need a number, not a column")),
+                    Some(Ok(cells)) if is_new_batch => {
+                        let rest = self.chunks.rest().map_or(Ok(Vec::new()), |rest| position_column(rest, name));
+                        let checked = rest.and_then(|rest| self.order.check(&cells).and_then(|()| self.order.check(&rest)));
+                        checked.map(|()| cells)
+                    }
+                    Some(cells) => cells,
+                };
                 (cells, has_more)
             }
         };
-        let (cells, cause) = match cells {
-            Ok(cells) => (cells, None),
-            Err(error) => (Vec::new(), Some(error)),
+        let (positions, has_more) = match cells {
+            Ok(cells) => (Vec::from_iter(cells.into_iter().flatten().take(rows.len())), has_more),
+            Err(Error { kind, message }) => {
+                let advice = if self.has_sent { SKIPPED_ADVICE } else { "" };
+                (Vec::new(), Err(kind.because(message + advice)))
+            }
         };
-        let valid = cells.into_iter().take(rows.len()).map_while(|cell| cell.filter(|it| *it < u64::MAX));
-        let positions = Vec::from_iter(valid);
-        if positions.len() < rows.len() {
-            rows.truncate(positions.len());
-            has_more = Err(cause.unwrap_or_else(|| Kind::Invalid.because("a position is null, negative or too large")));
-        }
+        rows.truncate(positions.len());
+        self.has_sent |= !rows.is_empty();
         (rows, positions, self.chunks.take_warnings(), has_more)
     }
 }
@@ -118,9 +165,9 @@ async fn read_next(source: Option<Source>) -> Option<(Read, Option<Source>)> {
 }
 
 impl Table {
-    /// No position may lie below `end`.
+    /// No position may lie below `end`. `ahead` has the column of the positions, if the table can be read twice.
     pub async fn open(
-        input: Input,
+        (input, ahead): (Input, Option<Stream>),
         (set, form): (&NamedSet, KeyForm),
         timing: Option<&Timing>,
         (partition, end): (u32, u64),
@@ -136,7 +183,12 @@ impl Table {
         };
         let time = time.transpose().map_err(|cause| Kind::Invalid.because(cause + TIME_HINT))?;
         let chunks = env().run_blocking(move || input.open(encoder)).await?;
-        let reads = stream::unfold(Some(Source { chunks, positions }), read_next).boxed();
+        let order = Order { partition, end };
+        if let (Some(ahead), Positions::Column(name)) = (ahead, &positions) {
+            let name = name.clone();
+            env().run_blocking(move || order.check_whole(ahead, &name)).await?;
+        }
+        let reads = stream::unfold(Some(Source { chunks, positions, order, has_sent: false }), read_next).boxed();
         let shape = Arc::new(Shape { partition, message, kind, layout, has_texts: set.key_type.has_texts(), time });
         Ok(Self { partition, end, warnings: Vec::new(), shape, reads, failure: None })
     }
@@ -147,21 +199,10 @@ impl Table {
             let end = self.end;
             return Some(Err(kind.because(format!("{message}; only the rows below position {end} were taken"))));
         }
-        let (mut rows, mut positions, warnings, has_more) = self.reads.next().await?;
+        let (rows, positions, warnings, has_more) = self.reads.next().await?;
         self.warnings.extend(warnings);
         self.failure = has_more.err();
-        for (at, &position) in positions.iter().enumerate() {
-            if position < self.end {
-                let (end, partition) = (self.end, self.partition);
-                let cause =
-                    format!("positions must ascend, but partition {partition} has reached {end} before {position}");
-                self.failure = Some(Kind::Invalid.because(cause));
-                rows.truncate(at);
-                break;
-            }
-            self.end = position + 1;
-        }
-        positions.truncate(rows.len());
+        self.end = positions.last().map_or(self.end, |last| last + 1);
         Some(Ok(Chunk { shape: self.shape.clone(), rows, positions }))
     }
 }
