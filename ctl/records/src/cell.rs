@@ -11,6 +11,13 @@ use crate::json;
 /// JSON has no times, so one inside a [`Cell::Nested`] is an object with this one member.
 const NANOS_MEMBER: &str = "$nanoseconds";
 
+/// What Debezium writes for a large value of PostgreSQL that an update has not changed: as text, as bytes in JSON, and as an `hstore`.
+const UNAVAILABLE: [&str; 3] = [
+    "__debezium_unavailable_value",
+    "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==",
+    r#"{"__debezium_unavailable_value":"__debezium_unavailable_value"}"#,
+];
+
 /// A value that is to fill a field.
 #[derive(Clone, Debug)]
 pub enum Cell<'a> {
@@ -84,6 +91,20 @@ impl<'a> Cell<'a> {
             Self::Null | Self::Absent => true,
             Self::Float(value) => value.is_nan(),
             Self::Text(text) | Self::Decimal(text) => is_marker(text),
+            _ => false,
+        }
+    }
+
+    /// Whether it is or contains Debezium's placeholder. In an array of integers, that is its bytes.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        match self {
+            Self::Text(text) => UNAVAILABLE.iter().any(|it| *it == &**text),
+            Self::Nested(_) => self.opened().is_unavailable(),
+            Self::Map(entries) => entries.iter().any(|(_, value)| value.is_unavailable()),
+            Self::List(items) => {
+                let bytes = items.iter().map(|it| if let Self::Int(value) = it { *value } else { -1 });
+                bytes.eq(UNAVAILABLE[0].bytes().map(i128::from)) || items.iter().any(Self::is_unavailable)
+            }
             _ => false,
         }
     }

@@ -1,13 +1,20 @@
 //! One JSON object as a row, for streams in which each record stands alone.
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use serde_json::{Map, Value};
 
+use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
 use crate::json;
+use crate::layout::Kind;
 use crate::read::JsonObject;
-use crate::rows::{Encoder, Rows};
+use crate::rows::{Encoder, Row as _, Rows};
 use crate::scan::Scanner;
 use crate::schemas::{Converted, Embedded};
+
+/// Without its schema, such a decimal has no scale.
+const DECIMAL_HINT: &str = "; if it is a decimal in Base64, set Debezium's `decimal.handling.mode` to `string`";
 
 /// Makes one message of each JSON object, which is read as a line of JSON Lines is.
 #[derive(Clone, Debug)]
@@ -41,8 +48,23 @@ impl JsonEncoder {
         let columns = self.encoder.columns();
         let row = Converted(&self.embedded, JsonObject { object: &object, text: text.as_bytes(), columns });
         let encoded = self.encoder.encode_row(&row, rows);
-        encoded.map_err(|(column, error)| error.at(format_args!("member `{}`", columns[column].name)))
+        encoded.map_err(|(column, error)| {
+            let field = column.checked_sub(1).and_then(|at| self.encoder.layout.fields.get(at));
+            let is_number = field.is_some_and(|field| matches!(field.kind.required(), Kind::Number(_)));
+            let hint = if is_number && row.cell(column).is_ok_and(|cell| is_base64(&cell)) { DECIMAL_HINT } else { "" };
+            Error::new(error.kind(), format_args!("member `{}`: {error}{hint}", columns[column].name))
+        })
     }
+}
+
+/// Whether it looks like one of Debezium's decimals, of a fixed or a variable scale.
+fn is_base64(cell: &Cell<'_>) -> bool {
+    let text = match cell {
+        Cell::Text(text) => Some(&**text),
+        Cell::Nested(parts) if parts.get("scale").is_some() => parts["value"].as_str(),
+        _ => None,
+    };
+    text.is_some_and(|text| !text.is_empty() && text.parse::<f64>().is_err() && BASE64_STANDARD.decode(text).is_ok())
 }
 
 pub(crate) fn parse_object(text: &str) -> Result<Map<String, Value>, Error> {

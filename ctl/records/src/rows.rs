@@ -16,6 +16,9 @@ use crate::originals::Originals;
 use crate::read::{Column, Need, Reader};
 use crate::units::InUnits;
 
+const UNAVAILABLE: &str = "Debezium has left out this unchanged value, and written `__debezium_unavailable_value`; \
+                           run `ALTER TABLE ... REPLICA IDENTITY FULL` in PostgreSQL";
+
 /// A batch of encoded rows.
 #[derive(Clone, Debug, Default)]
 pub struct Rows {
@@ -192,6 +195,7 @@ pub struct Encoder {
     renamed: Vec<bool>,
     /// The time field, if originals are kept.
     pub(crate) stamped: Option<TimeField>,
+    refuses_unavailable: bool,
 }
 
 impl Encoder {
@@ -220,6 +224,7 @@ impl Encoder {
             defaults: vec![None; layout.fields.len()],
             renamed: vec![false; layout.fields.len()],
             stamped: None,
+            refuses_unavailable: false,
         };
         (0..layout.fields.len()).for_each(|at| encoder.update_need(at));
         Ok(encoder)
@@ -251,6 +256,11 @@ impl Encoder {
         for (column, _) in self.columns[1..].iter_mut().zip(&self.renamed).filter(|(_, is_renamed)| !**is_renamed) {
             column.name = format!("{outer}.{}", column.name);
         }
+    }
+
+    /// Refuses a row in which a field would get Debezium's placeholder for a value that it does not have.
+    pub fn refuse_unavailable(&mut self) {
+        self.refuses_unavailable = true;
     }
 
     /// The columns without which a row is refused.
@@ -361,6 +371,9 @@ impl Encoder {
                 continue;
             }
             let put = row.cell(at + 1).and_then(|cell| {
+                if self.refuses_unavailable && cell.is_unavailable() {
+                    return Err(Error::new(ErrorKind::Value, UNAVAILABLE));
+                }
                 let is_missing = || match (field.kind.required(), &cell) {
                     (Kind::Text { .. }, Cell::Text(text)) => text.is_empty(),
                     (Kind::Enum { variants, declared, .. }, Cell::Text(text))

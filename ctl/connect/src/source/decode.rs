@@ -92,6 +92,7 @@ impl Decoder {
             KeyFrom::Record(format) => (Encoder::without_key(layout), Some((*format, keys))),
         };
         let mut encoder = target.mapped(encoder)?;
+        encoder.refuse_unavailable();
         if let Some(field) = &route.timestamp {
             encoder.reserve_time(field).map_err(|error| target.mistake("timestamp", error))?;
         }

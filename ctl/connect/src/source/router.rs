@@ -13,7 +13,7 @@ use super::decode::{Decoder, Refusal, from_file, json_text};
 use super::target::Target;
 use super::writers::{Questions, Writers};
 use crate::failure::Outcome;
-use crate::manifest::{Condition, Source, Spellings};
+use crate::manifest::{Condition, Format, Source, Spellings};
 
 /// What has become of a record.
 #[derive(Debug, PartialEq, Eq)]
@@ -125,6 +125,7 @@ pub(super) struct Router {
     finders: Vec<Finder>,
     /// One for each target.
     decoders: Vec<Decoder>,
+    is_json: bool,
 }
 
 impl Router {
@@ -154,7 +155,7 @@ impl Router {
             choices.push(Choice { tests, target: target.map(|at| at as u8), within });
         }
         let finders = sought.into_iter().map(|sought| Finder::new(spec, sought, questions));
-        Ok(Self { choices, finders: finders.collect::<Outcome<_>>()?, decoders })
+        Ok(Self { choices, finders: finders.collect::<Outcome<_>>()?, decoders, is_json: spec.format == Format::Json })
     }
 
     /// Appends all messages of a record, or none. `header` gives the last value of a name.
@@ -165,7 +166,7 @@ impl Router {
         header: impl Fn(&CStr) -> Option<&'a [u8]>,
         rows: &mut Rows,
     ) -> Result<Taken, Refusal> {
-        let value = record.payload();
+        let value = record.payload().filter(|value| !(self.is_json && schemas::is_null_payload(value)));
         if self.choices.is_empty() {
             let Some(value) = value else { return Ok(Taken::Skipped) };
             return self.decoders[0].decode(record.key(), Some(value), rows).map(|()| Taken::Rows);

@@ -41,6 +41,14 @@ fn split(text: &str) -> Option<(&str, &str)> {
     (members.len() == 2 && schema.get().starts_with(['{', 'n'])).then(|| (schema.get(), payload.get()))
 }
 
+/// Whether a record is the converter's form of a tombstone, such as `{"schema": null, "payload": null}`.
+#[inline]
+#[must_use]
+pub fn is_null_payload(record: &[u8]) -> bool {
+    let may_be = record.trim_ascii_end().strip_suffix(b"}").is_some_and(|it| it.trim_ascii_end().ends_with(b"null"));
+    may_be && str::from_utf8(record).ok().and_then(split).is_some_and(|(_, payload)| payload == "null")
+}
+
 /// The schema of the value that a name such as `after.at` or `ends.0` leads to.
 fn find<'a>(schema: &'a Value, name: &str) -> Option<&'a Value> {
     let fields = || schema["fields"].as_array().into_iter().flatten();

@@ -132,3 +132,31 @@ fn debeziums_records_are_routed_with_and_without_their_schema() {
         ],
     );
 }
+
+#[test]
+fn connects_null_payload_is_a_tombstone() {
+    let routes = "routes: [{when: {tombstone: true}, message: Gone}, {message: Cents}]";
+    let nulls = [r#"{"schema":null,"payload":null}"#, r#"{"schema": {"type": "struct"}, "payload": null } "#];
+    check(routes, &nulls.map(|value| ("7", value, "0: 7 0")));
+    check(routes, &[("7", r#"{"payload":{"cents":5},"schema":null}"#, "1: 7 5")]);
+    check(routes, &[("7", r#"{"cents":5,"payload":null}"#, "1: 7 5")]);
+    check("message: Cents", &nulls.map(|value| ("7", value, "Ok(Skipped)")));
+}
+
+#[test]
+fn debeziums_placeholders_and_bare_decimals_are_refused_with_their_remedy() {
+    let bytes = serde_json::to_string(&b"__debezium_unavailable_value"[..]).unwrap();
+    for (value, remedy) in [
+        (r#""__debezium_unavailable_value""#, "REPLICA IDENTITY FULL"),
+        (r#"["__debezium_unavailable_value"]"#, "REPLICA IDENTITY FULL"),
+        (r#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#, "REPLICA IDENTITY FULL"),
+        (bytes.as_str(), "REPLICA IDENTITY FULL"),
+        (r#""BAg=""#, "`BAg=` is not f64; if it is a decimal in Base64, set Debezium's `decimal.handling.mode`"),
+        (r#"{"scale": 2, "value": "BAg="}"#, "decimal.handling.mode"),
+    ] {
+        let record = format!(r#"{{"after": {{"price": {value}}}}}"#);
+        check("routes: [{message: Price, within: after}]", &[("7", record.as_str(), remedy)]);
+    }
+    let unread = r#"{"cents": 5, "bio": "__debezium_unavailable_value"}"#;
+    check("routes: [{message: Cents}]", &[("7", unread, "0: 7 5")]);
+}
