@@ -27,7 +27,9 @@ use crate::secret::Setting;
 /// What the readers of a source queue together, whatever the backlog. Each also has one fetch under way.
 const QUEUED_KIB: usize = 16 << 10;
 const QUEUED_RECORDS: usize = 100_000;
-const FETCH_BYTES: u64 = 4 << 20;
+const FETCH_BYTES: usize = 4 << 20;
+/// librdkafka's `message.max.bytes`.
+const RECORD_BYTES_DEFAULT: usize = 1_000_000;
 /// librdkafka would pause for a second whenever its queue is full.
 const CONSUMER_DEFAULTS: [(&str, &str); 2] = [("fetch.queue.backoff.ms", "10"), ("fetch.wait.max.ms", "100")];
 const CONSUMER_SETTINGS: [(&str, &str); 3] =
@@ -126,11 +128,16 @@ impl Settings {
         self.consumer_with(&[], &[("group.id", &self.group), ("isolation.level", "read_uncommitted")])
     }
 
+    /// librdkafka sends no larger record.
+    pub(crate) fn record_bytes_max(&self) -> usize {
+        let given = self.properties.iter().find(|(name, _)| name == "message.max.bytes");
+        given.and_then(|(_, bytes)| bytes.trim().parse().ok()).unwrap_or(RECORD_BYTES_DEFAULT)
+    }
+
     /// One of so many consumers that read a topic together.
     pub(crate) fn reader(&self, readers: usize) -> Outcome<Consumer> {
         // librdkafka refuses to fetch less than the largest message.
-        let largest = self.properties.iter().filter(|(name, _)| name == "message.max.bytes");
-        let fetch = largest.filter_map(|(_, bytes)| bytes.trim().parse().ok()).fold(FETCH_BYTES, u64::max).to_string();
+        let fetch = FETCH_BYTES.max(self.record_bytes_max()).to_string();
         let [kib, records] = [QUEUED_KIB, QUEUED_RECORDS].map(|all| (all / readers).to_string());
         let defaults =
             [("fetch.max.bytes", &*fetch), ("queued.max.messages.kbytes", &kib), ("queued.min.messages", &records)];
@@ -245,22 +252,36 @@ impl Producer {
     }
 
     /// Waits for the outcome of every record, and returns the numbers and errors of those that were refused.
-    /// It fails if none has had one for the timeout. The `rdkafka` crate's `flush` would take at least 100 ms.
+    /// It fails if none has had one for the timeout, or if the producer has given up. The `rdkafka` crate's `flush` would take at least 100 ms.
     pub(crate) fn settle(&self, settings: &Settings) -> Result<Vec<(usize, KafkaError)>, KafkaError> {
         let (mut fewest, mut progressed) = (i32::MAX, settings.env.now());
+        let undelivered =
+            || std::mem::take(&mut *self.context().undelivered.lock().unwrap_or_else(PoisonError::into_inner));
         while fewest > 0 {
             if settings.env.now() - progressed > settings.timeout {
                 return Err(KafkaError::Flush(RDKafkaErrorCode::OperationTimedOut));
             }
+            // Read before the wait, because the report of the cause follows it.
+            let fatal = self.client().fatal_error();
             native::flush(self.client(), SETTLE_STEP);
             self.context().drain(|| self.poll(Duration::ZERO));
             let left = self.in_flight_count();
+            if let Some((code, _)) = fatal.filter(|_| left > 0) {
+                return Err(first_cause(undelivered()).unwrap_or(KafkaError::Flush(code)));
+            }
             if left < fewest {
                 (fewest, progressed) = (left, settings.env.now());
             }
         }
-        Ok(std::mem::take(&mut *self.context().undelivered.lock().unwrap_or_else(PoisonError::into_inner)))
+        Ok(undelivered())
     }
+}
+
+/// The first error of a record that was not just dropped because of another.
+pub(crate) fn first_cause(refused: Vec<(usize, KafkaError)>) -> Option<KafkaError> {
+    use RDKafkaErrorCode::{PurgeInflight, PurgeQueue};
+    let errors = refused.into_iter().map(|(_, error)| error);
+    errors.min_by_key(|error| matches!(error.rdkafka_error_code(), Some(PurgeQueue | PurgeInflight)))
 }
 
 /// What a client reports beside the results of its calls.

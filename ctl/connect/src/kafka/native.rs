@@ -1,4 +1,4 @@
-//! The calls of librdkafka that the `rdkafka` crate does not wrap: topic IDs, leader epochs, headers by name, batches of records, and tokens with SASL extensions.
+//! The calls of librdkafka that the `rdkafka` crate does not wrap: topic IDs, leader epochs, headers by name, batches of records, partitions of keys, and tokens with SASL extensions.
 
 #![allow(unsafe_code)]
 
@@ -71,13 +71,20 @@ pub(crate) fn topic_id<C: ClientContext>(
     }
 }
 
+/// The one of so many partitions, at least one, that the default partitioner gives a key.
+pub(crate) fn partition_of(key: &[u8], count: i32) -> i32 {
+    let (topic, bytes) = (std::ptr::null(), key.as_ptr().cast());
+    // SAFETY: this partitioner reads only the key, which is borrowed.
+    unsafe { c::rd_kafka_msg_partitioner_murmur2(topic, bytes, key.len(), count.max(1), null_mut(), null_mut()) }
+}
+
 /// Queues records of a key and a value, without headers. It looks the topic up and reads the clock once for all.
 ///
 /// An error has the number of the first record that was refused. After a full queue, no later one was taken.
 pub(crate) fn produce<'a, C: ClientContext>(
     client: &Client<C>,
     topic: &str,
-    records: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    records: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
 ) -> Result<(), (usize, RDKafkaErrorCode)> {
     const BY_KEY: i32 = -1;
     let name = CString::new(topic).map_err(|_| (0, RDKafkaErrorCode::InvalidTopic))?;
@@ -85,8 +92,8 @@ pub(crate) fn produce<'a, C: ClientContext>(
         err: c::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR,
         rkt: null_mut(),
         partition: BY_KEY,
-        payload: value.as_ptr().cast_mut().cast(),
-        len: value.len(),
+        payload: value.map_or(null_mut(), |value| value.as_ptr().cast_mut().cast()),
+        len: value.map_or(0, <[u8]>::len),
         key: key.as_ptr().cast_mut().cast(),
         key_len: key.len(),
         offset: 0,

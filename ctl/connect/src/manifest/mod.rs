@@ -176,6 +176,8 @@ pub(crate) struct Sink {
     pub delivery: Delivery,
     pub envelope: Option<bool>,
     #[serde(default)]
+    pub tombstones: Vec<String>,
+    #[serde(default)]
     pub format: Format,
     #[serde(default)]
     pub schema: Schemas,
@@ -310,6 +312,7 @@ impl Sink {
         match &self.to {
             Target::Kafka(kafka) => kafka.check().map_err(|cause| format!("to.{cause}"))?,
             _ if self.format != Format::Json => return Err("format: only a sink to Kafka has a choice".to_owned()),
+            _ if !self.tombstones.is_empty() => return Err("tombstones: only a sink to Kafka writes them".to_owned()),
             Target::Parquet(_) | Target::Webhook(_) => {}
         }
         if self.format == Format::Json && !self.columns.is_empty() {
@@ -412,6 +415,7 @@ spec:
             (sink("to: {parquet: {}}, delivery: at_least_once"), "is for Kafka and webhooks"),
             (sink("to: {parquet: {}}, delivery: once"), "at_least_once"),
             (sink(&format!("{typed}, delivery: at_least_once, columns: {{n: _offset}}")), "have no `_offset`"),
+            (sink("to: {parquet: {}}, tombstones: [Gone]"), "tombstones: only a sink to Kafka"),
             ("# nothing\n".to_owned(), "contains no manifest"),
         ] {
             let error = Connector::parse_all("f", &text).unwrap_err().to_string();

@@ -4,6 +4,8 @@
 //! committed for partition 0 in the connector's consumer group, so no further topic is needed. If Kafka expires it while nothing is
 //! published, the subscriber's own commit has long caught up and takes its place.
 
+use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use super::Destination;
 use super::event::{Event, Form, Position};
 use super::values::Values;
 use crate::failure::{Failure, Outcome};
-use crate::kafka::{Consumer, Producer, Settings, native};
+use crate::kafka::{Consumer, Producer, Settings, first_cause, native};
 use crate::manifest::{Delivery, Kafka, Sink};
 use crate::run::Context;
 
@@ -30,12 +32,52 @@ const WRITE_BYTES: usize = 2 << 20;
 const QUEUED: (&str, &str) = ("queue.buffering.max.kbytes", "8192");
 /// How long a live message waits for others to share its request. librdkafka's default is 5.
 const LIVE_LINGER: (&str, &str) = ("linger.ms", "1");
+/// Without transactions, this keeps the records behind a refused one from being stored.
+const GAPLESS: (&str, &str) = ("enable.gapless.guarantee", "true");
+/// More than a record's framing and the constant parts of its headers.
+const RECORD_OVERHEAD_BYTES: usize = 512;
 /// How long records stay unconfirmed while more follow. A transaction costs four round trips, and the next one a pause.
 const FLUSH_AFTER: Duration = Duration::from_millis(500);
 
-pub(super) struct Records {
+/// How much is under way at a time. It outlives the attempts, and shrinks whenever Kafka refuses records for their size.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Portion {
+    Any,
+    Bytes(usize),
+    /// Each record is flushed by itself.
+    One,
+    /// So is one that was too large even so. Once it passes, the limit has been raised.
+    Refused,
+}
+
+impl Portion {
+    const fn smaller(self) -> Self {
+        match self {
+            Self::Any => Self::Bytes(256 << 10),
+            Self::Bytes(bytes) if bytes > 1024 => Self::Bytes(bytes / 4),
+            Self::Bytes(_) => Self::One,
+            Self::One | Self::Refused => Self::Refused,
+        }
+    }
+
+    const fn bytes(self) -> usize {
+        match self {
+            Self::Any => WRITE_BYTES,
+            Self::Bytes(bytes) => bytes,
+            Self::One | Self::Refused => 0,
+        }
+    }
+}
+
+pub(super) struct Records<'a> {
     clients: Arc<Clients>,
     form: Form,
+    /// The messages that get no value.
+    tombstones: &'a [String],
+    portion: &'a Cell<Portion>,
+    /// How many partitions there are, and which have no record of this producer yet. A broker takes any sequence number from a producer
+    /// that is new to it, so it would not notice a gap. Nothing follows a partition's first record until that is stored.
+    unwritten: (i32, BTreeSet<i32>),
     values: Values,
     outputs: Outputs,
     stored: u64,
@@ -43,8 +85,6 @@ pub(super) struct Records {
     due: Option<Instant>,
     /// That of the last of them, if they are a transaction.
     last: Option<Position>,
-    /// After a write or a flush has failed, nobody knows which records Kafka has.
-    is_broken: bool,
 }
 
 struct Clients {
@@ -60,13 +100,13 @@ struct Clients {
 #[derive(Default)]
 struct Outputs {
     bytes: Vec<u8>,
-    /// For each record, where its value, key, ID and offset end. The last two are empty without their headers.
-    ends: Vec<[usize; 4]>,
+    /// For each record, whether it has a value, and where its value, key, ID and offset end. The last two are empty without their headers.
+    ends: Vec<(bool, [usize; 4])>,
 }
 
 impl Outputs {
-    /// Ends the record whose value has been appended to `bytes`.
-    fn finish(&mut self, event: &Event, form: &Form) {
+    /// Ends the record whose value has been appended to `bytes`, and returns its key.
+    fn finish(&mut self, event: &Event, form: &Form, has_value: bool) -> &[u8] {
         let (Self { bytes, ends }, mut digits) = (self, itoa::Buffer::new());
         let value_end = bytes.len();
         bytes.extend_from_slice(event.key().text.as_deref().unwrap_or_else(|| digits.format(event.key)).as_bytes());
@@ -78,45 +118,71 @@ impl Outputs {
         if let Some(position) = form.position(event).filter(|_| form.has_envelope) {
             bytes.extend_from_slice(digits.format(position.offset).as_bytes());
         }
-        ends.push([value_end, key_end, id_end, bytes.len()]);
+        ends.push((has_value, [value_end, key_end, id_end, bytes.len()]));
+        &bytes[value_end..key_end]
     }
 
-    fn iter(&self) -> impl Iterator<Item = [&[u8]; 4]> {
+    fn iter(&self) -> impl Iterator<Item = (Option<&[u8]>, [&[u8]; 3])> {
         let mut start = 0;
-        self.ends.iter().map(move |ends| ends.map(|end| &self.bytes[std::mem::replace(&mut start, end)..end]))
+        self.ends.iter().map(move |(has_value, ends)| {
+            let [value, key, id, offset] = ends.map(|end| &self.bytes[std::mem::replace(&mut start, end)..end]);
+            (has_value.then_some(value), [key, id, offset])
+        })
     }
 }
 
-impl Records {
+impl<'a> Records<'a> {
     pub(super) async fn open(
         context: &Context<'_>,
         spec: &Kafka,
-        sink: &Sink,
-        form: &Form,
+        sink: &'a Sink,
         topic: &TopicInfo,
+        portion: &'a Cell<Portion>,
     ) -> Outcome<Self> {
         let values = Values::new(context, sink, &spec.topic)?;
         let settings = Settings::read(context, spec, context.names().sink_group(topic.id)).await?;
         let released = context.names().released().filter(|_| spec.group.is_none());
         let released_group = released.map(|names| names.sink_group(topic.id));
-        let clients = Arc::new(Clients::new(settings, form.delivery, topic.clone())?);
+        let clients = Arc::new(Clients::new(settings, sink.delivery, topic.clone())?);
         let opening = clients.clone();
-        let stored = context.env.run_blocking(move || opening.resume(released_group.as_deref())).await?;
-        let (form, outputs) = (form.clone(), Outputs::default());
-        Ok(Self { clients, form, values, outputs, stored, due: None, last: None, is_broken: false })
+        let open = move || -> Outcome<_> { Ok((opening.resume(released_group.as_deref())?, opening.partitions()?)) };
+        let (stored, partitions) = context.env.run_blocking(open).await?;
+        Ok(Self {
+            clients,
+            form: Form::of(sink),
+            tombstones: &sink.tombstones,
+            portion,
+            unwritten: (partitions, (0..partitions).collect()),
+            values,
+            outputs: Outputs::default(),
+            stored,
+            due: None,
+            last: None,
+        })
     }
 
     async fn blocking(&self, call: impl FnOnce(&Clients) -> Result<(), KafkaError> + Send + 'static) -> Outcome {
         let clients = self.clients.clone();
-        self.clients
-            .settings
-            .env
-            .run_blocking(move || call(&clients).map_err(|error| clients.write_failure(&error)))
-            .await
+        self.clients.settings.env.run_blocking(move || call(&clients)).await.map_err(|error| self.failure(&error))
+    }
+
+    fn failure(&self, error: &KafkaError) -> Failure {
+        use RDKafkaErrorCode::{MessageBatchTooLarge, MessageSizeTooLarge};
+        let attempt = format!("writing to Kafka topic {}", self.clients.settings.topic);
+        if !matches!(error.rdkafka_error_code(), Some(MessageSizeTooLarge | MessageBatchTooLarge)) {
+            return self.clients.failure(&attempt, error);
+        }
+        self.portion.set(self.portion.get().smaller());
+        let cause = if self.portion.get() == Portion::Refused {
+            "a record is too large; raise the topic's `max.message.bytes`, and above 1 MB the property `message.max.bytes`"
+        } else {
+            "a batch is too large, so smaller ones follow; to send more at a time, raise the topic's `max.message.bytes`"
+        };
+        Failure::transient(attempt, cause)
     }
 }
 
-impl Destination for Records {
+impl Destination for Records<'_> {
     const NAME: &'static str = "Kafka";
     const IS_EAGER: bool = true;
 
@@ -127,18 +193,27 @@ impl Destination for Records {
     async fn write(&mut self, events: &[Event]) -> Outcome<usize> {
         self.outputs.bytes.clear();
         self.outputs.ends.clear();
+        let (portion, largest, mut is_first) = (self.portion.get(), self.clients.settings.record_bytes_max(), false);
         for event in events {
-            match self.values.write(event, &self.form, &mut self.outputs.bytes).await {
-                Ok(()) => self.outputs.finish(event, &self.form),
-                Err(failure) if self.outputs.ends.is_empty() => return Err(failure),
-                // The next write begins with this event.
-                Err(_) => break,
+            let (start, has_value) = (self.outputs.bytes.len(), !self.tombstones.contains(&event.description.schema.name));
+            if has_value {
+                let encoded = self.values.write(event, &self.form, &mut self.outputs.bytes).await;
+                match encoded {
+                    Ok(()) => {}
+                    // A later write begins with this event, and fails once all before it are stored.
+                    Err(_) if !self.outputs.ends.is_empty() => break,
+                    Err(_) if self.due.is_some() => return self.flush().await.map(|()| 0),
+                    Err(failure) => return Err(failure),
+                }
             }
-            if self.outputs.bytes.len() >= WRITE_BYTES {
+            let (key, (partitions, unwritten)) = (self.outputs.finish(event, &self.form, has_value), &mut self.unwritten);
+            is_first = !unwritten.is_empty() && unwritten.remove(&native::partition_of(key, *partitions));
+            // librdkafka would queue the records behind one that it refuses.
+            let end = self.outputs.bytes.len();
+            if is_first || end >= portion.bytes() || end - start + RECORD_OVERHEAD_BYTES > largest {
                 break;
             }
         }
-        self.is_broken = true;
         if self.due.is_none() {
             self.due = Some(self.clients.settings.env.now() + FLUSH_AFTER);
             if self.clients.consumer.is_some() {
@@ -154,8 +229,22 @@ impl Destination for Records {
                 sent = self.clients.send(&self.outputs, self.form.has_envelope);
             }
         }
-        let count = sent.map_err(|error| self.clients.write_failure(&error))?;
-        (self.last, self.is_broken) = (self.form.position(&events[count - 1]), false);
+        let count = sent.map_err(|error| self.failure(&error))?;
+        self.last = self.form.position(&events[count - 1]);
+        if is_first && count < self.outputs.ends.len() {
+            // The queue had no room for that record.
+            let (partitions, unwritten) = &mut self.unwritten;
+            unwritten.extend(self.outputs.iter().last().map(|(_, [key, ..])| native::partition_of(key, *partitions)));
+        }
+        match portion {
+            Portion::Any if !is_first => {}
+            Portion::Any | Portion::Bytes(_) => self.blocking(Clients::settle).await?,
+            Portion::One => self.flush().await?,
+            Portion::Refused => {
+                self.flush().await?;
+                self.portion.set(Portion::Any);
+            }
+        }
         Ok(count)
     }
 
@@ -164,14 +253,10 @@ impl Destination for Records {
     }
 
     async fn flush(&mut self) -> Outcome {
-        if self.is_broken {
-            return Err(Failure::retry("Kafka may have lost records"));
-        }
         if self.due.is_some() {
             let last = self.last;
-            self.is_broken = true;
             self.blocking(move |clients| clients.flush(last)).await?;
-            (self.stored, self.due, self.is_broken) = (last.map_or(0, |last| last.offset + 1), None, false);
+            (self.stored, self.due) = (last.map_or(0, |last| last.offset + 1), None);
         }
         Ok(())
     }
@@ -184,7 +269,7 @@ impl Clients {
                 let producer = settings.producer_with(&[QUEUED], &[("transactional.id", settings.group.as_str())])?;
                 (producer, Some(settings.consumer()?))
             }
-            Delivery::AtLeastOnce => (settings.producer_with(&[QUEUED, LIVE_LINGER], &[])?, None),
+            Delivery::AtLeastOnce => (settings.producer_with(&[QUEUED, LIVE_LINGER], &[GAPLESS])?, None),
         };
         Ok(Self { settings, producer, consumer, source })
     }
@@ -195,11 +280,7 @@ impl Clients {
     /// transactional ID is left alone. The read waits for an open transaction of it.
     fn resume(&self, released_group: Option<&str>) -> Outcome<u64> {
         const ATTEMPT: &str = "reading the offset in Kafka";
-        let Some(consumer) = &self.consumer else {
-            // The first message then waits for no connection.
-            let found = self.producer.client().fetch_metadata(Some(&self.settings.topic), self.settings.timeout);
-            return found.map(|_| 0).map_err(|error| self.failure("connecting to Kafka", &error));
-        };
+        let Some(consumer) = &self.consumer else { return Ok(0) };
         let begun = self.producer.init_transactions(self.settings.timeout);
         begun.map_err(|error| self.failure("starting Kafka transactions", &error))?;
         let own = self.committed(consumer).map_err(|error| consumer.failure(ATTEMPT, error))?;
@@ -215,6 +296,16 @@ impl Clients {
             }
             read => read.map(Option::unwrap_or_default).map_err(|error| consumer.failure(ATTEMPT, error)),
         }
+    }
+
+    /// The partitions whose order needs care: none with transactions, which a refusal aborts. It also spares the first message a connection.
+    fn partitions(&self) -> Outcome<i32> {
+        if self.consumer.is_some() {
+            return Ok(0);
+        }
+        let found = self.producer.client().fetch_metadata(Some(&self.settings.topic), self.settings.timeout);
+        let found = found.map_err(|error| self.failure("connecting to Kafka", &error))?;
+        Ok(found.topics().first().map_or(0, |topic| topic.partitions().len() as i32))
     }
 
     /// Where to go on according to a consumer's group; `None` unless its offset is one of this topic.
@@ -249,26 +340,23 @@ impl Clients {
         Failure::transient(attempted, cause)
     }
 
-    fn write_failure(&self, error: &KafkaError) -> Failure {
-        self.failure(&format!("writing to Kafka topic {}", self.settings.topic), error)
-    }
-
     /// Queues the first records, at least one, and returns how many. It does not wait.
     fn send(&self, outputs: &Outputs, has_headers: bool) -> Result<usize, KafkaError> {
         let topic = &self.settings.topic;
         let refused = if has_headers {
-            outputs.iter().enumerate().find_map(|(number, [value, key, id, offset])| {
+            outputs.iter().enumerate().find_map(|(number, (value, [key, id, offset]))| {
                 let mut headers = OwnedHeaders::new_with_capacity(3)
                     .insert(Header { key: "ringfleet.id", value: Some(id) })
                     .insert(Header { key: "ringfleet.topic", value: Some(&self.source.spec.name) });
                 if !offset.is_empty() {
                     headers = headers.insert(Header { key: "ringfleet.offset", value: Some(offset) });
                 }
-                let record = BaseRecord::with_opaque_to(topic, number).key(key).payload(value).headers(headers);
+                let mut record = BaseRecord::<[u8], [u8], usize>::with_opaque_to(topic, number).headers(headers);
+                (record.key, record.payload) = (Some(key), value);
                 self.producer.send(record).err().map(|(error, _)| (number, error))
             })
         } else {
-            let records = outputs.iter().map(|[value, key, ..]| (key, value));
+            let records = outputs.iter().map(|(value, [key, ..])| (key, value));
             let sent = native::produce(self.producer.client(), topic, records);
             sent.err().map(|(number, code)| (number, KafkaError::MessageProduction(code)))
         };
@@ -281,7 +369,7 @@ impl Clients {
 
     /// Waits until the brokers have every record.
     fn settle(&self) -> Result<(), KafkaError> {
-        self.producer.settle(&self.settings)?.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+        first_cause(self.producer.settle(&self.settings)?).map_or(Ok(()), Err)
     }
 
     /// Also commits the transaction whose `last` message is there.
@@ -336,7 +424,7 @@ mod tests {
             let clients = open("shop", 26);
             assert_eq!(clients.resume(Some("shared")), Ok(4));
 
-            let outputs = Outputs { bytes: "{}ann".into(), ends: vec![[2, 5, 5, 5]] };
+            let outputs = Outputs { bytes: "{}ann".into(), ends: vec![(true, [2, 5, 5, 5])] };
             let write = |clients: &Clients| {
                 clients.producer.begin_transaction()?;
                 assert_eq!(clients.send(&outputs, false)?, 1);

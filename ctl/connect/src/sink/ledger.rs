@@ -24,8 +24,8 @@ pub(super) struct Ledger {
     /// Each with a directory index at or before which it was published.
     ahead: HashMap<Mark, u64>,
     ahead_max: usize,
-    /// Whether the destination may still lose some of those.
-    is_unconfirmed: bool,
+    /// Those of them that the destination may still lose.
+    unconfirmed: Vec<Mark>,
     behind: HashSet<Mark>,
     behind_max: usize,
     /// A live message up to this timestamp is left to the durable topic.
@@ -38,8 +38,8 @@ pub(super) struct Ledger {
 
 impl Default for Ledger {
     fn default() -> Self {
-        let (ahead, is_unconfirmed, behind, floor, checkpoint, swept) = Default::default();
-        Self { ahead, ahead_max: AHEAD_MAX, is_unconfirmed, behind, behind_max: BEHIND_MAX, floor, checkpoint, swept }
+        let (ahead, unconfirmed, behind, floor, checkpoint, swept) = Default::default();
+        Self { ahead, ahead_max: AHEAD_MAX, unconfirmed, behind, behind_max: BEHIND_MAX, floor, checkpoint, swept }
     }
 }
 
@@ -66,7 +66,7 @@ impl Ledger {
     /// `index` is that of the client's directory after the message had arrived.
     pub(super) fn note_live(&mut self, mark: Mark, index: u64) {
         self.ahead.insert(mark, index);
-        self.is_unconfirmed = true;
+        self.unconfirmed.push(mark);
     }
 
     pub(super) fn was_live(&self, mark: Mark) -> bool {
@@ -87,13 +87,13 @@ impl Ledger {
 
     /// The destination has stored all that it has taken.
     pub(super) fn confirm(&mut self) {
-        self.is_unconfirmed = false;
+        self.unconfirmed.clear();
     }
 
     /// The destination was opened again, and what it had not confirmed may be lost.
     pub(super) fn reopen(&mut self) {
-        if std::mem::take(&mut self.is_unconfirmed) {
-            self.ahead.clear();
+        for mark in self.unconfirmed.drain(..) {
+            self.ahead.remove(&mark);
         }
         self.checkpoint = 0;
     }

@@ -6,6 +6,7 @@
 mod event;
 #[cfg(feature = "parquet")]
 mod folders;
+mod guard;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod ledger;
@@ -26,7 +27,8 @@ use ringfleet_config::error::chain;
 use ringfleet_config::schemas::Schemas;
 use ringfleet_env::Instant;
 
-use self::event::{Event, Form};
+use self::event::Event;
+use self::guard::Guarded;
 use self::relay::Relay;
 use self::subscriber::{Subscriber, is_same_history, resume_offset};
 use crate::failure::{Failure, Outcome};
@@ -43,7 +45,7 @@ trait Destination {
     /// The offset after the last message that is stored for good; 0 if it knows of none.
     fn stored(&self) -> u64;
 
-    /// Takes the first of `events`, at least one, and returns how many.
+    /// Takes the first of `events`, and returns how many. It takes none only if it has flushed instead.
     async fn write(&mut self, events: &[Event]) -> Outcome<usize>;
 
     /// When what it has taken and not stored must be flushed.
@@ -60,22 +62,23 @@ trait Destination {
 }
 
 pub(crate) async fn run(context: &Context<'_>, spec: &Sink) -> Outcome {
-    let form = Form::of(spec);
     match &spec.to {
         #[cfg(feature = "kafka")]
         Target::Kafka(to) => {
-            run_into(context, spec, async |topic| kafka::Records::open(context, to, spec, &form, topic).await).await
+            let portion = &Cell::new(kafka::Portion::Any);
+            let open = async |topic: &TopicInfo| kafka::Records::open(context, to, spec, topic, portion).await;
+            run_into(context, spec, open).await
         }
         #[cfg(not(feature = "kafka"))]
         Target::Kafka(_) => Err(crate::run::lacks("kafka")),
         #[cfg(feature = "parquet")]
         Target::Parquet(to) => {
-            run_into(context, spec, async |topic| parquet::Files::open(context, to, &form, topic).await).await
+            run_into(context, spec, async |topic| parquet::Files::open(context, to, &event::Form::of(spec), topic).await).await
         }
         #[cfg(not(feature = "parquet"))]
         Target::Parquet(_) => Err(crate::run::lacks("parquet")),
         #[cfg(feature = "webhook")]
-        Target::Webhook(to) => run_into(context, spec, async |_| webhook::Endpoint::open(context, to, &form)).await,
+        Target::Webhook(to) => run_into(context, spec, async |_| webhook::Endpoint::open(context, to, &event::Form::of(spec))).await,
         #[cfg(not(feature = "webhook"))]
         Target::Webhook(_) => Err(crate::run::lacks("webhook")),
     }
@@ -90,7 +93,7 @@ async fn run_into<D: Destination>(
     let (mut subscriber, mut kept) = (Subscriber::default(), relay::Kept::default());
     let running = context.keep_trying(async || {
         let reader = subscriber.hold(context, spec, &stored).await?;
-        let destination = open(reader.info()).await?;
+        let destination = Guarded::new(open(reader.info()).await?);
         let committed = (reader.offset(), context.env.now());
         if spec.delivery == Delivery::ExactlyOnce {
             return Pump { context, spec, reader, destination, stored: &stored, committed }.run().await;

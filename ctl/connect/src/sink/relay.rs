@@ -26,6 +26,8 @@ pub(super) struct Kept {
     topic: TopicInfo,
     ledger: Ledger,
     live: Live,
+    /// Live messages that the destination has not confirmed. The next attempt sends them first, so that none is overtaken.
+    taken: Vec<Event>,
 }
 
 /// The key's text is left out: a node forgets it when the actor stops.
@@ -42,6 +44,7 @@ pub(super) struct Relay<'a, D> {
     /// Held from the look at the ledger until the ledger has the write.
     destination: Mutex<D>,
     ledger: RefCell<&'a mut Ledger>,
+    taken: RefCell<&'a mut Vec<Event>>,
     /// Live and durable messages that the destination has taken and not confirmed.
     unconfirmed: Cell<(u64, u64)>,
     /// The last checkpoint that the subscription's session knows to have committed.
@@ -61,11 +64,13 @@ impl<'a, D: Destination> Relay<'a, D> {
             *kept = Kept::default();
         }
         kept.topic = topic.clone();
-        let Kept { topic, ledger, live } = kept;
+        let Kept { topic, ledger, live, taken } = kept;
         ledger.reopen();
-        let (destination, ledger) = (Mutex::new(destination), RefCell::new(ledger));
+        taken.append(&mut live.pending);
+        std::mem::swap(taken, &mut live.pending);
+        let (destination, ledger, taken) = (Mutex::new(destination), RefCell::new(ledger), RefCell::new(taken));
         let (unconfirmed, committed, is_at_end, reached_end) = Default::default();
-        (Self { context, topic, destination, ledger, unconfirmed, committed, is_at_end, reached_end }, live)
+        (Self { context, topic, destination, ledger, taken, unconfirmed, committed, is_at_end, reached_end }, live)
     }
 
     /// The destination for the messages of the durable topic.
@@ -73,9 +78,12 @@ impl<'a, D: Destination> Relay<'a, D> {
         Durable { relay: self, taken: 0, stored: 0, due: None }
     }
 
-    /// Sends live messages, until the destination fails. It subscribes only at the topic's end, so that a backlog stays in order.
+    /// Sends live messages, until the destination fails. It begins only at the topic's end, so that it overtakes neither a backlog
+    /// nor what the previous attempt has failed to write.
     pub(super) async fn forward(&self, live: &mut Live) -> Outcome {
         let (Context { env, monitor, .. }, topic) = (self.context, &self.topic.spec);
+        monitor.set_delay(Some(CATCHING_UP));
+        self.reached_end.notified().await;
         loop {
             while !live.pending.is_empty() {
                 self.send(live).await?;
@@ -118,7 +126,8 @@ impl<'a, D: Destination> Relay<'a, D> {
         live.pending.retain(|event| self.ledger.borrow_mut().admits_live(mark(event)));
         if !live.pending.is_empty() {
             let count = destination.write(&live.pending).await?;
-            live.pending.drain(..count).for_each(|event| self.ledger.borrow_mut().note_live(mark(&event), live.index));
+            live.pending[..count].iter().for_each(|event| self.ledger.borrow_mut().note_live(mark(event), live.index));
+            self.taken.borrow_mut().extend(live.pending.drain(..count));
             self.count(&destination, count as u64, 0);
         }
         Ok(())
@@ -132,6 +141,7 @@ impl<'a, D: Destination> Relay<'a, D> {
             return self.unconfirmed.set((live, durable));
         }
         self.ledger.borrow_mut().confirm();
+        self.taken.borrow_mut().clear();
         self.context.monitor.count_live(|counts| {
             counts.sent_live += live;
             counts.sent_durable += durable;
@@ -166,7 +176,8 @@ impl<D: Destination> Destination for Durable<'_, '_, D> {
             events[..count].iter().for_each(|event| ledger.borrow_mut().note_durable(mark(event)));
             self.relay.count(&destination, 0, count as u64);
         }
-        (self.taken, self.due) = (events[count - 1].stored_at().offset + 1, destination.due());
+        self.taken = events[..count].last().map_or(self.taken, |event| event.stored_at().offset + 1);
+        self.due = destination.due();
         if self.due.is_none() {
             self.stored = self.taken;
         }

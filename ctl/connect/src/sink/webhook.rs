@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
-use reqwest::{Client, Url};
+use reqwest::{Client, StatusCode, Url};
 use ringfleet_config::error::chain;
 use ringfleet_env::Env;
 
@@ -27,6 +27,7 @@ pub(super) struct Endpoint {
     /// Its path may be a secret, so errors leave it out.
     url: Url,
     form: Form,
+    /// It shrinks when a request is refused for its size.
     batch_max: usize,
     stored: u64,
 }
@@ -57,21 +58,29 @@ impl Destination for Endpoint {
     }
 
     async fn write(&mut self, events: &[Event]) -> Outcome<usize> {
-        let (mut body, mut count) = (Vec::new(), 0);
-        while count < events.len().min(self.batch_max) && body.len() < BODY_BYTES {
-            body.push(if count == 0 { b'[' } else { b',' });
-            self.form.write_json(&events[count], &mut body)?;
-            count += 1;
-        }
-        body.push(b']');
         let attempt = format!("posting {} to the webhook", events[0]);
-        let response = self.client.post(self.url.clone()).body(body).send().await;
-        let response = response.map_err(|error| Failure::transient(&attempt, chain(&error.without_url())))?;
+        let (count, response) = loop {
+            let (mut body, mut count) = (Vec::new(), 0);
+            while count < events.len().min(self.batch_max) && body.len() < BODY_BYTES {
+                body.push(if count == 0 { b'[' } else { b',' });
+                self.form.write_json(&events[count], &mut body)?;
+                count += 1;
+            }
+            body.push(b']');
+            let response = self.client.post(self.url.clone()).body(body).send().await;
+            let response = response.map_err(|error| Failure::transient(&attempt, chain(&error.without_url())))?;
+            if response.status() != StatusCode::PAYLOAD_TOO_LARGE || count == 1 {
+                break (count, response);
+            }
+            self.batch_max = count / 2;
+        };
         if !response.status().is_success() {
             let asked = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok());
             let wait = asked.and_then(|asked| retry_after(asked, self.env.wall_ms()));
             self.env.sleep(RETRY_AFTER_MAX.min(wait.unwrap_or_default())).await;
-            return Err(Failure::transient(attempt, format_args!("it answered {}", response.status())));
+            let is_large = response.status() == StatusCode::PAYLOAD_TOO_LARGE;
+            let remedy = if is_large { " to this one message; raise the receiver's limit on bodies" } else { "" };
+            return Err(Failure::transient(attempt, format_args!("it answered {}{remedy}", response.status())));
         }
         self.stored = events[count - 1].position.map_or(self.stored, |position| position.offset + 1);
         Ok(count)

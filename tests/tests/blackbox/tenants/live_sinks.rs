@@ -21,7 +21,7 @@ use super::{User, manifest, shared};
 use crate::access::says;
 use crate::support::run;
 
-/// It keeps every event, also a repeat.
+/// It keeps every event, also a repeat. A request with over two is too large for it.
 #[derive(Default)]
 struct Inbox {
     events: Mutex<Vec<Value>>,
@@ -42,7 +42,11 @@ impl Pager {
             if shared.refuses_next.swap(false, Ordering::Relaxed) {
                 return StatusCode::SERVICE_UNAVAILABLE;
             }
-            shared.events.lock().unwrap().extend(serde_json::from_str::<Vec<Value>>(&body).unwrap());
+            let events = serde_json::from_str::<Vec<Value>>(&body).unwrap();
+            if events.len() > 2 {
+                return StatusCode::PAYLOAD_TOO_LARGE;
+            }
+            shared.events.lock().unwrap().extend(events);
             StatusCode::OK
         };
         let router = axum::Router::new().route("/", axum::routing::post(take));
@@ -113,7 +117,7 @@ impl User<'_> {
 
     /// Returns once it is running, and follows the live subscription if it is to.
     async fn runs_pager(&self, pager: &Pager, delivery: &str, envelope: bool) -> Result<Sink> {
-        let to = json!({ "webhook": { "url": pager.url, "batch_max": 2 } });
+        let to = json!({ "webhook": { "url": pager.url, "batch_max": 4 } });
         let sink = json!({ "sink": { "topic": TOPIC, "delivery": delivery, "envelope": envelope, "to": to } });
         fs::write(self.cluster.local.folder().join("pager.yaml"), document("Connector", "pager", &sink))?;
         let mut command = self.command("connector run --http 127.0.0.1:0 -f pager.yaml");

@@ -1,9 +1,11 @@
 //! A Kafka sink that delivers at least once, and sinks without the envelope.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use anyhow::{Context as _, Result, ensure};
 use rdkafka::Message;
+use rdkafka::admin::{AdminOptions, AlterConfig, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::message::{Headers, OwnedMessage};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use ringfleet::local::{Kind, LocalConfig};
@@ -19,6 +21,7 @@ use crate::rig::{Process, Rig, manifest, run, sink_with};
 
 const TOPIC: &str = "nexmark.q4";
 const LIVE: &str = "delivery: at_least_once";
+const LIMIT: &str = "max.message.bytes";
 
 /// Its set takes a checkpoint only when it is told to.
 async fn sales(env: &Env) -> Result<Rig> {
@@ -59,6 +62,11 @@ fn value(record: &OwnedMessage) -> Value {
 fn auctions(records: &[OwnedMessage]) -> Vec<u64> {
     let count = |value: Value| value.get("fields").unwrap_or(&value)["auctions"].as_u64().unwrap();
     records.iter().map(value).map(count).collect()
+}
+
+fn without_repeats(numbers: &[u64]) -> Vec<u64> {
+    let mut seen = BTreeSet::new();
+    numbers.iter().copied().filter(|number| seen.insert(*number)).collect()
 }
 
 #[test]
@@ -144,18 +152,74 @@ fn kafka_lacks_no_durable_message_after_a_kill_of_each_process() {
 
 #[test]
 #[ignore = "full tier: pipeline"]
-fn a_live_message_that_kafka_has_refused_comes_from_the_durable_topic() {
+fn live_messages_that_kafka_has_refused_are_sent_again_before_newer_ones() {
     run(async |env| {
         let (rig, broker) = (sales(&env).await?, Broker::mock(&env)?);
         let topic = broker.topic("averages", 1).await?;
         let process = start(&rig, &broker.spec(&topic), LIVE).await?;
         let refusal = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED];
-        broker.mock.as_ref().unwrap().request_errors(RDKafkaApiKey::Produce, &refusal);
-        sell(&rig, 1..2)?;
-        ensure!(process.until("out", |it| it["retries"] == 1).await?["delivered"] == 0);
-        ensure!(broker.read(&topic, 1)?.is_empty());
+        for (retries, first) in [(1, 1), (2, 7)] {
+            broker.mock.as_ref().unwrap().request_errors(RDKafkaApiKey::Produce, &refusal);
+            sell(&rig, first..first + 3)?;
+            sell(&rig, first + 3..first + 6)?;
+            process.until("out", |it| it["retries"] == retries && it["live"]["sent_live"] == first + 5).await?;
+        }
         checkpoint(&rig).await?;
-        ensure!(auctions(&broker.read(&topic, 1)?) == [1]);
+        let all = auctions(&broker.read(&topic, 1)?);
+        ensure!(without_repeats(&all) == Vec::from_iter(1..13), "{all:?}");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "full tier: pipeline"]
+fn a_record_that_is_too_large_holds_the_sink_and_a_batch_that_is_too_large_is_split() {
+    run(async |env| {
+        let (rig, broker) = (sales(&env).await?, Broker::start(&env).await?);
+        let (mut manifests, names) = (String::new(), ["live", "once"]);
+        for (name, delivery) in names.into_iter().zip([LIVE, ""]) {
+            broker.create(NewTopic::new(name, 1, TopicReplication::Fixed(1)).set(LIMIT, "80")).await?;
+            manifests += &sink_with(name, TOPIC, &format!("kafka: {}", broker.spec(name)), delivery);
+        }
+        let process = rig.connect(&manifests)?;
+        process.until("live", |it| it["live"]["is_live"] == true).await?;
+        sell(&rig, 1..1001)?;
+        rig.ctl("--deadline 60s checkpoint create")?;
+        for name in names {
+            let status = process.reports(name, "retrying", "a record is too large; raise the topic's").await?;
+            ensure!(status["delivered"] == 0, "{status}");
+        }
+        sell(&rig, 1001..2001)?;
+        for name in names {
+            let raised = AlterConfig::new(ResourceSpecifier::Topic(name)).set(LIMIT, "5000");
+            ensure!(broker.admin()?.alter_configs([&raised], &AdminOptions::new()).await?[0].is_ok());
+        }
+        checkpoint(&rig).await?;
+        let (live, once) = (auctions(&broker.read("live", 1)?), auctions(&broker.read("once", 1)?));
+        ensure!(without_repeats(&live) == Vec::from_iter(1..2001), "{live:?}");
+        ensure!(once == Vec::from_iter(1..2001), "{once:?}");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "full tier: pipeline"]
+fn a_message_that_is_named_as_a_tombstone_has_a_key_and_no_value() {
+    run(async |env| {
+        let (rig, broker) = (sales(&env).await?, Broker::mock(&env)?);
+        sell(&rig, 1..2)?;
+        for (name, fields, has_value) in [
+            ("whole", "tombstones: [Other, Average]", false),
+            ("plain", "tombstones: [Average], envelope: false", false),
+            ("other", "tombstones: [Other]", true),
+        ] {
+            let topic = broker.topic(name, 1).await?;
+            let process = rig.connect(&sink_with(name, TOPIC, &format!("kafka: {}", broker.spec(&topic)), fields))?;
+            rig.ctl("--deadline 60s checkpoint create")?;
+            process.caught_up(name, 1).await?;
+            let record = broker.read(&topic, 1)?.remove(0);
+            ensure!(record.key() == Some(&b"7"[..]) && record.payload().is_some() == has_value, "{record:?}");
+        }
         Ok(())
     });
 }
