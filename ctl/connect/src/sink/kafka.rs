@@ -195,7 +195,8 @@ impl Destination for Records<'_> {
         self.outputs.ends.clear();
         let (portion, largest, mut is_first) = (self.portion.get(), self.clients.settings.record_bytes_max(), false);
         for event in events {
-            let (start, has_value) = (self.outputs.bytes.len(), !self.tombstones.contains(&event.description.schema.name));
+            let (start, has_value) =
+                (self.outputs.bytes.len(), !self.tombstones.contains(&event.description.schema.name));
             if has_value {
                 let encoded = self.values.write(event, &self.form, &mut self.outputs.bytes).await;
                 match encoded {
@@ -206,7 +207,8 @@ impl Destination for Records<'_> {
                     Err(failure) => return Err(failure),
                 }
             }
-            let (key, (partitions, unwritten)) = (self.outputs.finish(event, &self.form, has_value), &mut self.unwritten);
+            let (key, (partitions, unwritten)) =
+                (self.outputs.finish(event, &self.form, has_value), &mut self.unwritten);
             is_first = !unwritten.is_empty() && unwritten.remove(&native::partition_of(key, *partitions));
             // librdkafka would queue the records behind one that it refuses.
             let end = self.outputs.bytes.len();

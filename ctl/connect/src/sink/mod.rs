@@ -73,12 +73,17 @@ pub(crate) async fn run(context: &Context<'_>, spec: &Sink) -> Outcome {
         Target::Kafka(_) => Err(crate::run::lacks("kafka")),
         #[cfg(feature = "parquet")]
         Target::Parquet(to) => {
-            run_into(context, spec, async |topic| parquet::Files::open(context, to, &event::Form::of(spec), topic).await).await
+            run_into(context, spec, async |topic| {
+                parquet::Files::open(context, to, &event::Form::of(spec), topic).await
+            })
+            .await
         }
         #[cfg(not(feature = "parquet"))]
         Target::Parquet(_) => Err(crate::run::lacks("parquet")),
         #[cfg(feature = "webhook")]
-        Target::Webhook(to) => run_into(context, spec, async |_| webhook::Endpoint::open(context, to, &event::Form::of(spec))).await,
+        Target::Webhook(to) => {
+            run_into(context, spec, async |_| webhook::Endpoint::open(context, to, &event::Form::of(spec))).await
+        }
         #[cfg(not(feature = "webhook"))]
         Target::Webhook(_) => Err(crate::run::lacks("webhook")),
     }

@@ -78,10 +78,12 @@ impl Order {
     fn check(&mut self, cells: &[Option<u64>]) -> Result<()> {
         for cell in cells {
             let position = cell.filter(|it| *it < u64::MAX);
-            let position = position.ok_or_else(|| Kind::Invalid.because("a position is null, negative or too large"))?;
+            let position =
+                position.ok_or_else(|| Kind::Invalid.because("a position is null, negative or too large"))?;
             let Self { partition, end } = *self;
             if position < end {
-                let cause = format!("positions must ascend, but partition {partition} has reached {end} before {position}");
+                let cause =
+                    format!("positions must ascend, but partition {partition} has reached {end} before {position}");
                 return Err(Kind::Invalid.because(cause));
             }
             self.end = position + 1;
@@ -131,7 +133,8 @@ impl Source {
                     None => Err(Kind::Invalid.because("positions: files need a number, not a column")),
                     Some(Ok(cells)) if is_new_batch => {
                         let rest = self.chunks.rest().map_or(Ok(Vec::new()), |rest| position_column(rest, name));
-                        let checked = rest.and_then(|rest| self.order.check(&cells).and_then(|()| self.order.check(&rest)));
+                        let checked =
+                            rest.and_then(|rest| self.order.check(&cells).and_then(|()| self.order.check(&rest)));
                         checked.map(|()| cells)
                     }
                     Some(cells) => cells,

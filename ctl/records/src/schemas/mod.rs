@@ -30,8 +30,8 @@ mod wanted;
 use std::fmt;
 use std::sync::Arc;
 
-pub use self::embedded::{is_null_payload, json_key};
 pub(crate) use self::embedded::{Converted, Embedded};
+pub use self::embedded::{is_null_payload, json_key};
 pub use self::outline::Outline;
 pub use self::output::Output;
 pub use self::probe::{Found, JsonProbe, Sought};
