@@ -76,12 +76,10 @@ class _Base:
             used = yield self._connection.used_columns(self._set, reading, reading.names)
             if isinstance(given, str) and given in reading.names:
                 column = reading.names.index(given)
-        source, ahead = (
-            (reading.source(used), None) if column is None else reading.source_and_column(used or [], column)
-        )
+        source, *ahead = [reading.source(used)] if column is None else reading.source_and_column(used or [], column)
         may_repeat = partition in self._interrupted
         try:
-            sending = self._native.send_table((reading, source), key_form, partition, given, may_repeat, ahead)
+            sending = self._native.send_table((reading, source), key_form, partition, given, may_repeat, *ahead)
             rows = yield from self._work(sending)
         except (GeneratorExit, KeyboardInterrupt):
             self._interrupted.add(partition)

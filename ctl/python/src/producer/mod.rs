@@ -155,6 +155,7 @@ fn run(shared: Arc<Shared>, call: Call) -> Pending {
 
 #[pymethods]
 impl Producer {
+    #[pyo3(signature = (input, form, partition, positions, may_repeat, ahead=None))]
     fn send_table(
         &self,
         input: (Reading, Bound<'_, PyAny>),
