@@ -34,7 +34,7 @@ def shop(name: str) -> rf.Features:
     f["risk"] = frauds.groupby("store", on="shop").rolling("6h", lag="2h").mean("is_fraud", default=0)
     f["home"] = holders.latest("home")
     f["is abroad"] = lambda row: row.home != row.site
-    f["ratio"] = lambda row: row.amount / row["receiver spent"]
+    f["ratio"] = lambda row: row.amount / row["receiver spent"] if row["receiver spent"] else None
     f["hour"] = lambda at: at.hour
     return f
 

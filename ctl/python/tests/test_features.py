@@ -152,7 +152,7 @@ def test_a_function_sees_a_time_in_its_own_zone_and_a_table_keeps_its_types() ->
     users = f.table("users", key="card", time="at", schema=schema)
     for name in list(schema)[1:]:
         f[name] = users.latest(name, max_age="45m")
-    f["hours"] = lambda at, since: 100 * at.hour + since.hour
+    f["hours"] = lambda at, since: None if since is None else 100 * at.hour + since.hour
     row = {"at": berlin[:1], "card": 7, "since": berlin[2], "born": date(1960, 1, 2), "id": 2**62 + 1, "is_new": False}
     got = (
         f.training_set({"paid": three(at=berlin), users: pd.DataFrame(row)}).to_arrow().select(f.names[1:]).to_pylist()
@@ -199,8 +199,10 @@ def test_a_derived_feature_is_missing_if_it_raises_and_reported_beyond_a_limit()
     f = spending()
     f["log"] = lambda amount: math.log(amount - 1)
     f["huge"] = lambda amount: int(amount) ** 40
-    with pytest.warns(UserWarning, match="row 2: a function fails with overflow"):
+    with pytest.warns(UserWarning) as warned:
         got = f.training_set(three())
+    assert "row 2: a function fails with overflow" in str(warned[0].message)
+    assert "'log' is missing in 1 of 3 rows, where its function raises ValueError" in str(warned[1].message)
     assert column(got, "log") == [None, 0, None] and column(got) == [1, 3, 6]
 
 

@@ -150,7 +150,7 @@ def test_values_in_any_form_are_served_as_they_were_trained(cluster: rf.Connecti
     card = paid.groupby("card")
     f["sum"], f["seen before"] = card.rolling("1s").sum("amount"), card.latest("seen")
     f["lean"] = card.rolling("1h", step="1m", closed="left").max("amount")
-    f["was new"], f["hour"] = card.latest("is_new"), lambda seen: seen.hour
+    f["was new"], f["hour"] = card.latest("is_new"), lambda seen: None if seen is None else seen.hour
     seen = pd.Timestamp("2024-03-01T12:00:00.000001", tz="Europe/Berlin")
     given = {"at": [1.7e9 + it for it in (0.001, 1.0, 1.001, 2.0)], "card": [7.0, 7.0, 7.0, np.nan]}
     events = pd.DataFrame(
@@ -328,12 +328,15 @@ def test_a_change_that_would_lose_events_or_answers_says_so(cluster: rf.Connecti
     new.set_model(None)
     with pytest.warns(UserWarning, match="are missing until"):
         live = new.deploy(cluster)
-    # A sender from before has the new column, and a late event that the history lacks.
-    sender.send("paid", pd.concat([events[10:], events[:1]]))
-    with pytest.warns(UserWarning) as warned:
+    # A sender from before has the new column. Of the cut's time, the events 12 and 13 are yet to come.
+    sender.send("paid", events[10:12])
+    with pytest.raises(rf.RefusedError, match="is not sorted"):
         live.warm(events[::-1])
-    assert "is not sorted" in str(warned[0].message) and "got 10 events of 'paid'" in str(warned[1].message)
-    assert "have counted 11" in str(warned[1].message) and live.get({"card": 1}, time=10**12 + 9000)["tips"] == 60
+    with pytest.raises(rf.RefusedError, match="have counted 10 events of 'paid'.* the history has 7"):
+        live.warm(events[3:])
+    live.warm(events[3:], accept_gap=True)
+    sender.send("paid", events[12:])
+    assert live.get({"card": 1}, time=10**12 + 9000)["tips"] == 2 * 27
     for hours in range(1, 70):
         new[f"max {hours}"] = card.rolling(f"{hours}h").max("amount")
     with pytest.raises(rf.RefusedError, match="stop reaching HTTP and Kafka"):
@@ -486,7 +489,7 @@ def test_a_function_sees_a_time_in_its_own_zone_by_every_path(cluster: rf.Connec
     paid = f.stream("paid", time="at", schema={"card": int, "due": datetime})
     f["hour"], f["due hour"] = lambda at: at.hour, lambda due: due.hour
     f["last"] = paid.groupby("card").latest("at")
-    f["last hour"] = lambda last: last.hour
+    f["last hour"] = lambda last: None if last is None else last.hour
     # The clocks go back at the third.
     at = pd.date_range("2021-11-07 00:00", periods=4, freq="h", tz="America/Chicago")
     events = pd.DataFrame({"at": at, "card": 1, "due": at.tz_convert("Asia/Tokyo")})

@@ -53,14 +53,15 @@ def write_actor(
     values = {name: f"self.opened.event.{schema.fields[name]}" for name in kinds}
     state = ["opened: Opened", "is_open: bool", "is_done: bool", "missing: int"]
     state += [f"part{it.number}: {values_name(it)} = {values_name(it)}()" for it in parts]
-    finish = []
+    finish, raised = [], {}
     for name, feature in features.items():
         if feature._function is None:
             values[name] = f"self.part{places[name][0].number}.v{places[name][1]}"
         else:
             # It keeps its name through deployments, since pages may be fetched after one.
             own = f"derived_{digest(name)}"
-            state.append(f"{own}: float = nan  # {name!a}")
+            state += [f"{own}: float = nan  # {name!a}", f"{own}_raised: _Byte"]
+            raised[f"_{own}", "byte"] = f"self.{own}_raised"
             finish += [] if name in plan.waiting else module.derive(f"self.{own}", feature._function, values, kinds)
             values[name] = f"self.{own}"
         kinds[name] = feature._type
@@ -78,6 +79,11 @@ def write_actor(
             details |= {(f"_part{it.number}_{name}", "ticks"): f"self.part{it.number}.{name}" for name in DETAILS}
         logs = _publish(module, f"{plan.name}.log", "Log", served | details)
         finish += when(f"{mode} != steps.GET", logs)
+    if raised:
+        event = {(schema.fields[name], kinds[name]): values[name] for name in schema.used}
+        errors = _publish(module, f"{plan.name}.raised", "Raised", event | raised)
+        finish += when(f"{mode} != steps.GET and ({' or '.join(raised.values())})", errors)
+        logs = logs + errors
     if plan.publishes:
         finish += when(f"{mode} == steps.TELL", _publish(module, f"{plan.name}.answers", "Answered", served))
     for reply in replies:

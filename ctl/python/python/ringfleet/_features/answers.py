@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from .batches import columns_of
 from .entry_code import MODE, message_names
+from .functions import digest
 from .part_code import DETAILS
 from .plan import Plan
-from .steps import CAUSES
+from .steps import CAUSES, ERRORS
 from .training import details_of
 
 if TYPE_CHECKING:
@@ -18,6 +20,7 @@ if TYPE_CHECKING:
 
 # Those of a topic's batch before the fields: offset, timestamp, set and key.
 _TOPIC_COLUMNS = 4
+LOST = "a set had no room for its key, so the features of that set lack it"
 
 
 def named(columns: dict[str, Any], fields: dict[str, str]) -> dict[str, Any]:
@@ -70,22 +73,30 @@ def _published(cluster: Connection, topic: str) -> dict[str, Any]:
     return {message: stacked(it) for message, it in tables.items()}
 
 
-def served(cluster: Connection, plan: Plan, topic: str) -> Any:
-    """The answers or the log, in the order of the events."""
+def _whole(cluster: Connection, topic: str) -> Iterator[dict[str, Any]]:
+    """The columns of all pages of each layout in a topic."""
     import pyarrow
     from pyarrow import compute
 
     pages = defaultdict(list)
     for message, table in sorted(_published(cluster, topic).items(), key=lambda it: (len(it[0]), it[0])):
         pages[tuple(message.split("_")[:2])].append(table.sort_by("_sequence"))
-    tables, fields = [], plan.streams[plan.answered].fields | plan.outputs()
     for own in pages.values():
         # Retention may have taken an event's first pages.
         whole = min(own, key=len)["_sequence"].combine_chunks()
         own = [it if len(it) == len(whole) else it.filter(compute.is_in(it["_sequence"], whole)) for it in own]
         columns = {name: it for page in own for name, it in columns_of(page).items()}
-        found = {"_sequence": columns["_sequence"].cast(pyarrow.int64())}
-        found |= {name: columns[name] for name in ["_arrived_ms"] if name in columns} | named(columns, fields)
+        yield columns | {"_sequence": columns["_sequence"].cast(pyarrow.int64())}
+
+
+def served(cluster: Connection, plan: Plan, topic: str) -> Any:
+    """The answers or the log, in the order of the events."""
+    import pyarrow
+
+    tables, fields = [], plan.streams[plan.answered].fields | plan.outputs()
+    for columns in _whole(cluster, topic):
+        found: dict[str, Any] = {name: columns[name] for name in ("_sequence", "_arrived_ms") if name in columns}
+        found |= named(columns, fields)
         for name, (part, at) in plan.places().items():
             if f"_part{part.number}_rows" in columns and name in found:
                 found |= details_of(name, at, *(columns[f"_part{part.number}_{it}"] for it in DETAILS))
@@ -97,13 +108,44 @@ def served(cluster: Connection, plan: Plan, topic: str) -> Any:
     )
 
 
+def raised(cluster: Connection, plan: Plan) -> Any:
+    """A row for each error of a derived feature that is still deployed."""
+    import pyarrow
+    from pyarrow import compute
+
+    own = pyarrow.schema({"_sequence": pyarrow.int64(), "_feature": pyarrow.string(), "_cause": pyarrow.string()})
+    tables, errors = [own.empty_table()], pyarrow.array(["", *ERRORS])
+    for columns in _whole(cluster, f"{plan.name}.raised") if plan.derived else ():
+        event = named(columns, plan.streams[plan.answered].fields)
+        for name in plan.derived:
+            if (codes := columns.get(f"_derived_{digest(name)}")) is not None:
+                found = [columns["_sequence"], pyarrow.repeat(name, len(codes)), errors.take(codes)]
+                table = pyarrow.table(dict(zip(own.names, found, strict=True)) | event)
+                tables.append(table.filter(compute.not_equal(codes, 0)))
+    return stacked(tables).sort_by("_sequence")
+
+
+def late(cluster: Connection, plan: Plan, stream: str) -> dict[str, Any]:
+    """The events that the pending parts have counted live, although they are not after the cut. `_at_ms` is their time."""
+    from pyarrow import compute
+
+    cluster._native.checkpoint(plan.name).wait()
+    if (table := _published(cluster, f"{plan.name}.late").get(f"Late{plan.number_of(stream)}")) is None:
+        return {}
+    table = table.filter(compute.equal(table["wave"], plan.wave))
+    columns = {name: it.combine_chunks() for name, it in columns_of(table).items()}
+    event = {name.removeprefix("event."): it for name, it in columns.items() if name.startswith("event.")}
+    return named(event, plan.streams[stream].fields) | {"_at_ms": columns["at_ms"]}
+
+
 def cause_of(fault: str, code: int | None, file: str | None, line: int | None) -> str:
     if fault.startswith("user") and code in CAUSES:
         return CAUSES[code]
     return f"a function fails with {fault}" + (f" at {file}:{line}" if file else "")
 
 
-def skipped(cluster: Connection, plan: Plan) -> Any:
+def skipped(cluster: Connection, plan: Plan, lost: dict[str, int]) -> Any:
+    """`lost` has the number of each stream's rows that full sets have refused."""
     import pyarrow
 
     streams, tables = {message: name for name, message in message_names(plan).items()}, []
@@ -123,9 +165,10 @@ def skipped(cluster: Connection, plan: Plan) -> Any:
             "_cause": [cause_of(*it) for it in faults],
         }
         tables.append(pyarrow.table(own | named(event, plan.streams[stream].fields if stream in plan.streams else {})))
-    if not tables:
-        return pyarrow.table(dict.fromkeys(("_stream", "_cause"), pyarrow.array([], pyarrow.string())))
-    return stacked(tables).sort_by("_offset").drop_columns("_offset")
+    tables = [stacked(tables).sort_by("_offset").drop_columns("_offset")] if tables else []
+    for stream, count in lost.items():
+        tables.append(pyarrow.table({"_stream": pyarrow.repeat(stream, count), "_cause": pyarrow.repeat(LOST, count)}))
+    return stacked(tables)
 
 
 def unanswered(actors: Any, plan: Plan) -> Any:

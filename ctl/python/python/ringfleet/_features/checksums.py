@@ -1,17 +1,22 @@
-"""Recognises a history again, in any order and format."""
+"""Recognises a history again, in any order and format, and the events in it that were sent live."""
 
 from __future__ import annotations
 
 import zlib
+from collections import Counter
 from typing import Any
 
 from .cleaning import Rows
-from .columns import Schema, capacity
+from .columns import NUMBERS, Schema, capacity
 
 
 def _mixed(words: Any) -> Any:
     words = (words ^ words >> 32) * 0x9E37_79B9_7F4A_7C15
     return words ^ words >> 29
+
+
+def _sums(kind: str) -> bool:
+    return kind in NUMBERS or bool(capacity(kind))
 
 
 def _words(array: Any, kind: str) -> Any:
@@ -40,7 +45,41 @@ class Checksums:
         times = _mixed(times_ms[is_kept].astype("uint64"))
         words = {self._schema.time: times}
         for name, kind in self._schema.columns.items():
-            if name in rows.columns and (kind in ("float", "int", "bool") or capacity(kind)):
+            if name in rows.columns and _sums(kind):
                 words[name] = _mixed(times + _words(rows.columns[name], kind)[is_kept])
         self.rows += len(times)
         self.sums |= {name: (self.sums.get(name, 0) + int(it.sum())) % 2**48 for name, it in words.items()}
+
+
+class Repeats:
+    """The `places`, among a history's good rows, of one equal row for each of these events."""
+
+    def __init__(self, schema: Schema, events: dict[str, Any]) -> None:
+        self._kinds, self._events, self._rows = schema.columns, events, 0
+        self._left: Counter[int] | None = None
+        self.places: list[int] = []
+
+    def _hashes(self, times_ms: Any, columns: dict[str, Any], names: list[str]) -> Any:
+        hashes = _mixed(times_ms.astype("uint64"))
+        for name in names:
+            array = columns[name].fill_null("") if capacity(self._kinds[name]) else columns[name]
+            hashes = _mixed(hashes + _words(array, self._kinds[name]))
+        return hashes
+
+    def add(self, rows: Rows) -> None:
+        import numpy
+
+        if not len(self._events.get("_at_ms", ())) or not len(rows.nanos):
+            return
+        if self._left is None:
+            # A sender from before a column was added leaves it null, although the history may have it.
+            given = {name for name, it in self._events.items() if it.is_null(nan_is_null=True).false_count}
+            self._names = [it for it, kind in self._kinds.items() if it in given and it in rows.columns and _sums(kind)]
+            self._wanted = self._hashes(self._events["_at_ms"].to_numpy(), self._events, self._names)
+            self._left = Counter(self._wanted.tolist())
+        hashes = self._hashes(rows.nanos // 10**6, rows.columns, self._names)
+        for at in numpy.flatnonzero(numpy.isin(hashes, self._wanted)).tolist():
+            if self._left[found := int(hashes[at])]:
+                self._left[found] -= 1
+                self.places.append(self._rows + at)
+        self._rows += len(hashes)

@@ -10,6 +10,7 @@ from typing import Any
 from .columns import capacity, identifiers
 from .feature import Input
 from .functions import Filter, Function, digest
+from .steps import ERRORS
 
 # No field of a user begins with `_`, so none hides these names in the body of a class.
 _HEAD = """\
@@ -121,8 +122,11 @@ class Module:
         return when(" and ".join(conditions), [f"{target} = {value}"])
 
     def derive(self, target: str, function: Function, values: Mapping[str, str], kinds: Mapping[str, str]) -> list[str]:
-        computed = f"{target} = steps.number({self.call(function, values, kinds)})"
-        return ["try:", *indented([computed]), "except Exception:", *indented([f"{target} = nan"])]
+        """If the function raises, `TARGET_raised` gets the code of the error."""
+        lines = ["try:", f"    {target} = steps.number({self.call(function, values, kinds)})"]
+        for code, error in enumerate(ERRORS, 1):
+            lines += [f"except {error}:", f"    {target}, {target}_raised = nan, {code}"]
+        return lines
 
     def text(self) -> str:
         codes = ((name, it.function.__code__) for it, name in self._functions.items())

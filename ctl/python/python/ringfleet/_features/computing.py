@@ -17,16 +17,21 @@ from .code import Module, method
 from .columns import MESSAGE_BYTES_MAX, bytes_of
 
 _HEAD_BYTES = 8
+RAISED = "_ringfleet_raised_"
 
 
 @dataclass(frozen=True)
 class Step:
-    """Computes one column. `write` gets the module, the target, and the source of each column that it `reads`."""
+    """Computes one column. `write` gets the module, the target, and the source of each column that it `reads`.
+
+    One that `is_derived` also gives the codes of its errors, in the column `RAISED + name`.
+    """
 
     name: str
     type: str
     reads: Sequence[str]
     write: Callable[[Module, str, Mapping[str, str]], list[str]]
+    is_derived: bool = False
 
 
 def _read_by(steps: Sequence[Step]) -> list[str]:
@@ -42,7 +47,8 @@ class _Stage:
         fields = [module.field(f"x{at}", kinds[name], is_required=True) for at, name in enumerate(self._reads)]
         module.add("message", "Given", ["at_ms: int", *fields])
         module.add("message", "End", ["at_ms: int"])
-        module.add("message", "Results", [module.field(f"v{at}", it.type) for at, it in enumerate(steps)])
+        raised = [f"v{at}_raised: _Byte = 0" for at, it in enumerate(steps) if it.is_derived]
+        module.add("message", "Results", [module.field(f"v{at}", it.type) for at, it in enumerate(steps)] + raised)
         values = {name: f"m.x{at}" for at, name in enumerate(self._reads)}
         values |= {it.name: f"out.v{at}" for at, it in enumerate(steps)}
         body = [line for it in steps for line in it.write(module, values[it.name], values)]
@@ -85,6 +91,7 @@ class _Stage:
         named: dict[str, Any] = {}
         for at, it in enumerate(self._steps):
             named |= picked(found, f"v{at}", it.name)
+            named |= {RAISED + it.name: found[f"v{at}_raised"]} if it.is_derived else {}
         return spread(named, is_good), causes
 
 
@@ -95,8 +102,8 @@ class Steps:
         kinds = {**kinds, **{it.name: it.type for it in steps}}
 
         def fits(group: list[Step]) -> bool:
-            sizes = (_HEAD_BYTES + bytes_of(map(kinds.__getitem__, _read_by(group))), bytes_of(it.type for it in group))
-            return max(sizes) <= MESSAGE_BYTES_MAX
+            given = _HEAD_BYTES + bytes_of(map(kinds.__getitem__, _read_by(group)))
+            return max(given, sum(bytes_of([it.type]) + it.is_derived for it in group)) <= MESSAGE_BYTES_MAX
 
         groups: list[list[Step]] = []
         for step in steps:

@@ -14,9 +14,9 @@ from .._errors import CompileError, InvalidError, RefusedError
 from .answer_code import write_model
 from .code import Module, method
 from .definition import Definition, Model
-from .filling import History, compare_counts, fill, report_unused
+from .filling import History, fill, report_unused
 from .plan import Part, Plan, Scoring
-from .status import clocks_of, deployed_plan, has_events, set_types
+from .status import clocks_of, deployed_plan, has_events, lost_rows, set_types
 
 if TYPE_CHECKING:
     from .._blocking import Connection
@@ -32,7 +32,13 @@ _CONSENT: dict[str, Any] = {"allow_drop": True, "drop_messages": True, "allow_mi
 
 
 def topics(name: str) -> list[str]:
-    return [f"{name}.{it}" for it in ("skipped", "answer.skipped", "answers", "log")]
+    return [f"{name}.{it}" for it in ("skipped", "answer.skipped", "answers", "log", "raised", "late")]
+
+
+def _keep_topics(cluster: Connection, plan: Plan) -> None:
+    are_kept = (True, True, plan.publishes, plan.logs, plan.derived, any(it.is_pending for it in plan.parts))
+    kept = [name for name, is_kept in zip(topics(plan.name), are_kept, strict=True) if is_kept]
+    cluster._native.keep_topics(plan.answer_set, kept).wait()
 
 
 def unfinished(cluster: Connection, plan: Plan) -> Any:
@@ -86,7 +92,11 @@ def delete(cluster: Connection, name: str) -> None:
 
 
 def _existing(cluster: Connection, name: str) -> Plan | None:
-    if name not in set_types(cluster):
+    sets = set_types(cluster)
+    for it, kind in sets.items():
+        if it == f"{name}.model" or (it != kind and re.fullmatch(rf"{name}\.(part\d+|answer)", it)):
+            raise RefusedError(f"the set `{it}` belongs to something else; give the features another name")
+    if name not in sets:
         return None
     try:
         return deployed_plan(cluster, name)
@@ -185,9 +195,8 @@ def warm(cluster: Connection, definition: Definition, history: History) -> str |
     plan = definition.plan(old)
     if (plan.features, plan.parts) != (old.features, old.parts):
         raise RefusedError("other features are deployed than these; deploy them first")
-    filled = fill(cluster, definition, plan, _unfilled(cluster, plan, history), history, is_served=True)
-    if isinstance(filled, str):
-        return filled
+    if cause := fill(cluster, definition, plan, _unfilled(cluster, plan, history), history, is_served=True):
+        return cause
     _note_waiting(definition, plan, old.scoring)
     classes = _classes(definition, plan, [], [])
     if definition.model:
@@ -198,8 +207,7 @@ def warm(cluster: Connection, definition: Definition, history: History) -> str |
     _deploy_gather(cluster, plan, classes)
     _switch_reply(cluster, definition, plan)
     _remove_unused(cluster, plan.name, plan)
-    if not history.accept_gap:
-        compare_counts(cluster, plan, filled)
+    cluster._native.delete_topics([f"{plan.name}.late"]).wait()
     return None
 
 
@@ -284,8 +292,7 @@ def deploy(
     if definition.model and plan.scoring == definition.scoring():
         _put_model(cluster, plan.name, definition.model)
     _deploy_gather(cluster, plan, classes)
-    kept = dict(zip(topics(plan.name), (True, True, plan.publishes, plan.logs), strict=True))
-    cluster._native.keep_topics(plan.answer_set, [name for name, is_kept in kept.items() if is_kept]).wait()
+    _keep_topics(cluster, plan)
     for part in new:
         cluster.deploy(classes[f"Part{part.number}"], **_settings(plan, *_SETTINGS))
     if history and not old:
@@ -299,11 +306,15 @@ def deploy(
             part.is_pending = True
         _note_waiting(definition, plan, None)
         classes = _classes(definition, plan, [], retiring)
+        _keep_topics(cluster, plan)
         _deploy_gather(cluster, plan, classes)
         _deploy_entry(cluster, plan, classes)
     _switch_reply(cluster, definition, plan)
     if retiring:
         unfinished(cluster, plan)
+    for stream in {it.stream for it in retiring}:
+        # A row that is on its way to a deleted set would count as lost.
+        lost_rows(cluster, plan, stream)
     _remove_unused(cluster, plan.name, plan)
     if history and any(it.is_empty for it in plan.parts):
         if cause := warm(cluster, definition, history):

@@ -23,12 +23,14 @@ from .plan import Loaded, Part, Plan
 
 MODE = "_ringfleet_mode"
 _PLAN_PAGE_BYTES = 480
-_CLOCK = ("first_ms", "latest_ms", "ties", "cut_ms", "cut_ties", "events", "missed")
+TIMES_MODULUS = 2**48
+_CLOCK = ["first_ms", "latest_ms", "ties", "events", "times", "cut_ms", "cut_ties", "cut_events", "cut_times"]
+_CLOCK += ["settled", "mark", "lost", "overdue", "unconfirmed"]
 # Of the library's own fields in the messages that carry an event.
 _EVENT_HEAD_BYTES = 40
 _OWN_NAMES = re.compile(
-    r"rf|steps|nan|sqrt|date|datetime|Accepted|Clock|Declare|Entry|Finish|Gather|Opened|Page|PlanPage|PlanText|Status"
-    r"|(Answer|Answered|Log|Part|Relayed|Row)_?[0-9a-f]\w*"
+    r"rf|steps|nan|sqrt|date|datetime|Accepted|Clock|Confirmed|Declare|Entry|Finish|Gather|Opened|Page|PlanPage|PlanText|Status"
+    r"|(Answer|Answered|Late|Log|Part|Raised|Relayed|Row)_?[0-9a-f]\w*"
 )
 
 
@@ -49,6 +51,7 @@ def write_messages(module: Module, plan: Plan) -> None:
         module.add("message", message_names(plan)[stream], [time, f"{MODE}: _Byte = 0", *others])
     event = f"event: {message_names(plan)[plan.answered]}"
     module.add("message", "Opened", ["asker: rf.ReplyTo", "arrived_ms: int", "parts: int", "reply: int", event])
+    module.add("message", "Confirmed", ["stream: int", "event: int"])
 
 
 def _unix_ms(schema: Schema) -> str:
@@ -117,24 +120,26 @@ class _Stream:
             f"on_event{self.number}(self, e: {message_names(self.plan)[self.schema.name]}, ctx: rf.Ctx)", lines
         )
 
-    def _tell(self, part: Part, columns: list[str], condition: str, mode: str, middle: list[str]) -> list[str]:
+    def _tell(
+        self, part: Part, columns: list[str], condition: str, mode: str, middle: list[str], ticket: str = "ticket"
+    ) -> list[str]:
         (exists, key), row = _key({self.values[it]: self.schema.columns[it] for it in columns}), f"row{part.number}"
-        lines = [f"{row} = {row_name(part)}(m.at_ms, {mode}, ticket)", *middle]
+        lines = [f"{row} = {row_name(part)}(m.at_ms, {mode}, {ticket})", *middle]
         return when(f"{condition} and {exists}", [*lines, f"ctx.tell({self.plan.set_of(part)!a}, {key}, {row})"])
 
     def relay(self) -> list[str]:
         clock, sends = f"self.clock{self.number}", []
-        cut_ms = f"max({clock}.cut_ms, {self.loaded.latest_ms})"
         for part in self.plan.parts:
             counts, is_read = part in self.counting, self.is_answered and not part.is_pending
-            if counts and is_read and part.by == part.on:
+            if counts and not self.plan.only_counts(part):
                 mode = "steps.READ | (steps.COUNT if is_counted else 0)"
                 middle = [*when("is_counted", self._fill(part)), "parts += 1"]
                 sends.append(self._tell(part, part.by, "is_answered", mode, middle))
                 continue
             if counts:
-                is_new = f" and m.at_ms >= {cut_ms}" * part.is_pending
-                sends.append(self._tell(part, part.by, f"is_counted{is_new}", "steps.COUNT", self._fill(part)))
+                middle = [*self._fill(part), f"{clock}.unconfirmed += 1"]
+                ticket = f"{clock}.events * {self.plan.lanes} + ctx.key()"
+                sends.append(self._tell(part, part.by, "is_counted", "steps.COUNT", middle, ticket))
             if is_read:
                 sends.append(self._tell(part, part.on, "is_answered", "steps.READ", ["parts += 1"]))
         if len(sends) >= SENDS_MAX:
@@ -147,7 +152,13 @@ class _Stream:
         lines += [f"is_counted = e.{MODE} != steps.GET and m.at_ms >= {self.loaded.until_ms}"]
         lines += when("is_counted", [f"{clock}.note(m.at_ms)"])
         if any(it.is_pending for it in self.counting):
-            lines += when(f"is_counted and m.at_ms < {cut_ms}", [f"{clock}.missed += 1"])
+            late, event = f"Late{self.number}", message_names(self.plan)[self.schema.name]
+            self.module.add("message", late, ["wave: int", "at_ms: int", f"event: {event}"])
+            self.module.statement(f"_{late.upper()} = rf.Topic({self.plan.name + '.late'!a}, {late})")
+            lines += when(
+                f"is_counted and m.at_ms <= max({clock}.cut_ms, {self.loaded.latest_ms})",
+                [f"ctx.publish(_{late.upper()}, {late}({self.plan.wave}, m.at_ms, e))"],
+            )
         if self.is_answered:
             lines += [f"is_answered, parts = is_counted or e.{MODE} != steps.TELL, 0"]
             opened = f"Opened(m.asker, ctx.now_ms(), parts, {pages.number_of(self.plan.reply)}, e)"
@@ -161,19 +172,20 @@ def _write_clock(module: Module) -> None:
     note = when("self.ties == 0 or at_ms < self.first_ms", ["self.first_ms = at_ms"])
     note += when("at_ms > self.latest_ms", ["self.latest_ms, self.ties = at_ms, 0"])
     note += [*when("at_ms == self.latest_ms", ["self.ties += 1"]), "self.events += 1"]
-    comment = (
-        "# A stream's latest time and its number of events, now and at the cut where the latest wave of parts began."
-    )
-    module.add(
-        "message",
-        "Clock",
-        [
-            comment,
-            "# Those parts have `missed` the events before the cut.",
-            *fields,
-            *method("note(self, at_ms)", note),
-        ],
-    )
+    note += [f"self.times = (self.times + at_ms % {TIMES_MODULUS}) % {TIMES_MODULUS}"]
+    confirm = when("event <= self.settled", ["self.lost -= 1"])
+    confirm += when("self.settled < event <= self.mark", ["self.overdue -= 1"])
+    confirm += when("event > self.mark", ["self.unconfirmed -= 1"])
+    settle = when("given_up == self.mark", ["self.lost, self.overdue = self.lost + self.overdue, 0"])
+    marks = ["self.settled, self.mark = self.mark, self.events", "self.overdue, self.unconfirmed = self.unconfirmed, 0"]
+    settle += when("self.overdue == 0", [*marks, *when("self.overdue == 0", ["self.settled = self.mark"])])
+    comments = [
+        "# A stream's latest time, its number of events and the sum of their times, now and at the cut where the latest",
+        "# wave of parts began. A row that its part has not confirmed is `lost` up to the event `settled`, `overdue` up",
+        "# to the event `mark`, and `unconfirmed` after it.",
+    ]
+    methods = method("note(self, at_ms)", note) + method("confirm(self, event)", confirm)
+    module.add("message", "Clock", comments + fields + methods + method("settle(self, given_up)", settle))
 
 
 def write_actor(
@@ -192,9 +204,11 @@ def write_actor(
     module.add("message", "Accepted", [])
     module.add("message", "PlanPage", ["page: int"])
     module.add("message", "PlanText", [f"text: rf.Bounded[str, {_PLAN_PAGE_BYTES}]", "pages: int", "hash: rf.u64"])
-    module.add("message", "Status", ["stream: int", "asker: rf.ReplyTo = rf.ReplyTo()", "is_relayed: bool = False"])
+    relayed = ["asker: rf.ReplyTo = rf.ReplyTo()", "is_relayed: bool = False"]
+    module.add("message", "Status", ["stream: int", "given_up: int = -1", *relayed])
     clocks = [f"self.clock{it}" for it in numbers]
-    cuts = [f"{it}.cut_ms, {it}.cut_ties, {it}.missed = {it}.latest_ms, {it}.ties, {it}.events" for it in clocks]
+    copied = {"cut_ms": "latest_ms", "cut_ties": "ties", "cut_events": "events", "cut_times": "times"}
+    cuts = [f"{it}.{cut} = {it}.{now}" for it in clocks for cut, now in copied.items()]
     lines = ["tickets: int", "wave: int", *(f"clock{it}: Clock" for it in numbers)]
     lines += method("begin_wave(self)", when(f"self.wave != {plan.wave}", [f"self.wave = {plan.wave}", *cuts]))
     for stream, check in checks.items():
@@ -202,13 +216,14 @@ def write_actor(
         module.add("message", f"Relayed{writer.number}", ["asker: rf.ReplyTo", "at_ms: int", f"event: {event}"])
         lines += writer.check(check, max_ahead_ms) + writer.relay()
     # A status takes the way of the events, so that it follows those before it.
-    status = when(
-        "not m.is_relayed", [f"ctx.tell({plan.name!a}, ctx.key(), Status(m.stream, ctx.defer_reply(), True))", "return"]
-    )
-    status += ["self.begin_wave()"]
+    again = f"ctx.tell({plan.name!a}, ctx.key(), Status(m.stream, m.given_up, ctx.defer_reply(), True))"
+    status, confirmed = [*when("not m.is_relayed", [again, "return"]), "self.begin_wave()"], []
     for it in numbers:
         fields = ", ".join(f"self.clock{it}.{name}" for name in _CLOCK)
-        status += when(f"m.stream == {it}", [f"ctx.reply_to(m.asker, Clock({fields}, self.tickets))"])
+        reply = f"ctx.reply_to(m.asker, Clock({fields}, self.tickets))"
+        status += when(f"m.stream == {it}", [f"self.clock{it}.settle(m.given_up)", reply])
+        confirmed += when(f"m.stream == {it}", [f"self.clock{it}.confirm(m.event)"])
+    lines += method("on_confirmed(self, m: Confirmed, ctx: rf.Ctx)", confirmed)
     lines += method("on_status(self, m: Status, ctx: rf.Ctx)", status)
     page = f"ctx.reply(PlanText(_PLAN[m.page % len(_PLAN)], len(_PLAN), {text_hash(text)}))"
     lines += method("on_plan_page(self, m: PlanPage, ctx: rf.Ctx)", [page])

@@ -37,7 +37,8 @@ class Features:
 
     `features[name] = ...` adds a feature or replaces it, and `del features[name]` removes it. It takes a
     [`Feature`][ringfleet.Feature], or a function that derives a number from the event's columns and earlier features.
-    If such a function raises or returns None, its feature is missing.
+    If such a function returns None or raises, its feature is missing. Training warns of errors, and
+    [`raised`][ringfleet.LiveFeatures.raised] lists those of serving.
 
     Every function takes the row, as in `lambda row: row.cents` or `row["in euros"]`, or the columns that its parameters
     name. It is compiled as handlers are, with the values that its variables have when it is added. A null is NaN in a
@@ -315,7 +316,7 @@ class Features:
             CompileError: A function is outside the subset of handlers.
 
         Warns:
-            UserWarning: Rows were bad, a window has overflowed, or only some times have a zone.
+            UserWarning: Rows were bad, a derived function has raised, a window has overflowed, or only some times have a zone.
 
         See the example of [`Features`][ringfleet.Features].
         """
@@ -333,6 +334,7 @@ class Features:
         reset: bool = False,
         allow_wide: bool = False,
         on_skip: OnSkip = None,
+        progress: bool | None = None,
         **settings: Any,
     ) -> LiveFeatures:
         """Deploys the features to durable sets, or changes those of this name while they serve.
@@ -354,6 +356,7 @@ class Features:
             reset: Delete what is deployed first, which allows any change.
             allow_wide: Let the answers outgrow one message, so that they no longer reach HTTP, Kafka or `answers`.
             on_skip: As for `training_set`.
+            progress: Whether to show a progress bar for each set that takes the history; by default in a terminal or notebook.
             **settings: `shards`, by default 16, `workers`, `placement`, `recovery` and `expire_after` among the
                 [sets' settings][ringfleet._deploy.SetSettings].
 
@@ -371,7 +374,7 @@ class Features:
         """
         if history is None and until is not None:
             raise InvalidError("`until` is the end of a `history`")
-        given = None if history is None else History.of(self._definition, history, until, on_skip)
+        given = None if history is None else History.of(self._definition, history, until, on_skip, progress=progress)
         deployment.deploy(cluster, self._definition, given, log, lanes, reset, allow_wide, settings)
         return self.connect(cluster)
 

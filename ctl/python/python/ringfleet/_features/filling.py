@@ -1,7 +1,8 @@
 """Gives parts their history: all of it to a stream's first ones, and to later ones what they have missed.
 
 Each lane notes each stream's *cut* when a wave of parts begins: its latest time, and how many events had that time. The
-parts count live from there, so the history gives them the rows before that time, and so many of that time.
+parts count every event that arrives from then on, and the lane publishes those that are not later than the cut. Without
+these, the history's rows up to the cut must be the events that the parts have missed, by their number and their times.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import time
 import warnings
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, TypeAlias
 
@@ -18,12 +19,13 @@ from .._errors import InvalidError
 from .._progress import metered
 from .._reading import Reading
 from .._rows import account
-from .batches import batch_of, columns_of, is_in_memory, reader_of
-from .checksums import Checksums
+from . import answers
+from .batches import Spool, batch_of, columns_of, is_in_memory, reader_of
+from .checksums import Checksums, Repeats
 from .cleaning import OnSkip, Source
 from .computing import Step
 from .definition import Definition, stream_name
-from .entry_code import choose_lane
+from .entry_code import TIMES_MODULUS, choose_lane
 from .part_code import row_name
 from .plan import Loaded, Part, Plan
 from .prepared import NANOS, OWN, Prepared, compare_times, key_form, key_names, keyed_rows
@@ -47,11 +49,10 @@ class History:
     until: dict[str, int]
     on_skip: OnSkip
     accept_gap: bool = False
+    progress: bool | None = None
 
     @staticmethod
-    def of(
-        definition: Definition, history: object, until: object, on_skip: OnSkip, accept_gap: bool = False
-    ) -> History:
+    def of(definition: Definition, history: object, until: object, on_skip: OnSkip, **options: Any) -> History:
         import pyarrow
 
         ends, rows = {}, definition.by_stream(history)
@@ -68,7 +69,7 @@ class History:
                 raise InvalidError(
                     f"`until` is {_shown(ends[name])}, further ahead than `max_ahead`; no event of {name!r} would count before then"
                 )
-        return History(rows, ends, on_skip, accept_gap)
+        return History(rows, ends, on_skip, **options)
 
     def check(self, parts: list[Part]) -> None:
         for part in parts:
@@ -116,8 +117,22 @@ def _cut(clock: Mapping[str, int], loaded: Loaded, lane: int) -> _End:
     return max(ends)[0], sum(ties for end_ms, ties in ends if end_ms == max(ends)[0])
 
 
-def _check_ties(prepared: Prepared, cuts: list[_End]) -> None:
-    """Only their order tells which rows of a cut's time came before it."""
+def _first_ms(clocks: Sequence[Mapping[str, int]], loaded: Loaded) -> int:
+    """The earliest time that a stream has had."""
+    return min([it["first_ms"] for it in clocks if it["ties"]] + [loaded.first_ms] * bool(loaded.rows))
+
+
+def _tally(batches: Iterable[Any], from_ms: int = 0) -> tuple[int, int]:
+    """The number of the rows from a time on, and the sum of their times."""
+    count = total = 0
+    for times, _ in map(_times_and_lanes, batches):
+        times = times[times >= from_ms]
+        count, total = count + len(times), total + int(times.sum())
+    return count, total % TIMES_MODULUS
+
+
+def _has_doubtful_ties(prepared: Prepared, cuts: list[_End]) -> bool:
+    """If a history has rows of a cut's time that are yet to be sent, only its order tells which came before the cut."""
     import numpy
 
     last_ms, is_sorted = 0, True
@@ -125,12 +140,31 @@ def _check_ties(prepared: Prepared, cuts: list[_End]) -> None:
         is_sorted &= bool((numpy.diff(times, prepend=last_ms) >= 0).all())
         last_ms = times[-1] if len(times) else last_ms
     whole = [(end_ms, 2**62 if ties else 0) for end_ms, ties in cuts]
-    if not is_sorted and sum(map(len, _before(prepared, whole))) > sum(map(len, _before(prepared, cuts))):
-        warnings.warn(
-            f"the new features began amid the events of {prepared.name!r} at {_shown(max(cuts)[0])}, and its history is not "
-            "sorted; unless it has those in the order in which they were sent, some are absent and others count twice",
-            stacklevel=6,
+    return not is_sorted and sum(map(len, _before(prepared, whole))) > sum(map(len, _before(prepared, cuts)))
+
+
+def _misfit(rows: Prepared, cuts: list[_End], clocks: Sequence[Mapping[str, int]], loaded: Loaded) -> str | None:
+    """Why the rows before the cuts are not the events that new parts have missed. They may begin earlier."""
+    name, advice = rows.name, "call `warm` when it has just the events that were sent, or with accept_gap=True"
+    if missed := [cut for cut, end in zip(cuts, _ends(rows.rows, len(cuts)), strict=True) if cut[1] and end < cut]:
+        return (
+            f"the new features count the events of {name!r} from {_shown(max(missed)[0])} on, and its history lacks "
+            "some before that; call `warm` when it has them all, or with accept_gap=True"
         )
+    if _has_doubtful_ties(rows, cuts):
+        return (
+            f"the new features began amid the events of {name!r} at {_shown(max(cuts)[0])}, and its history has more of "
+            f"that time than the other features have counted, and is not sorted; {advice}"
+        )
+    first_ms = _first_ms(clocks, loaded)
+    events = loaded.rows + sum(it["cut_events"] for it in clocks)
+    times = (loaded.times + sum(it["cut_times"] for it in clocks)) % TIMES_MODULUS
+    if (given := _tally(_before(rows, cuts), first_ms)) != (events, times):
+        return (
+            f"the other features have counted {events:,} events of {name!r} from {_shown(first_ms)} on before the new ones "
+            f"began, and the history has {given[0]:,}{' with other times' * (given[0] == events)}; {advice}"
+        )
+    return None
 
 
 def _shown(time_ms: int) -> str:
@@ -140,8 +174,17 @@ def _shown(time_ms: int) -> str:
 
 
 def _prepared(
-    definition: Definition, plan: Plan, name: str, parts: list[Part], history: History, checksums: Checksums
+    definition: Definition,
+    plan: Plan,
+    name: str,
+    parts: list[Part],
+    history: History,
+    checksums: Checksums,
+    late: dict[str, Any],
 ) -> Prepared:
+    """The history's rows without the `late` events."""
+    import numpy
+
     stream, ahead_ms = definition.streams[name], definition.max_ahead_ms
     source, keys = Source(history.rows[name], stream._schema), [it for part in parts for it in part.by]
     room = float("inf") if is_in_memory(source.data) else _MEMORY_MIB << 20
@@ -149,10 +192,17 @@ def _prepared(
     if column := plan.lane_columns.get(name):
         lane = [Step(_LANE, "int", [column], lambda _, target, values: choose_lane(plan, name, target, values))]
     prepared = Prepared(source, definition.inputs(name).values(), stream._check, keys, room, more=lane)
+    repeats = Repeats(stream._schema, late)
     for rows in prepared.read(
         history.on_skip, before_nanos=None if ahead_ms is None else time.time_ns() + ahead_ms * 10**6
     ):
         checksums.add(rows)
+        repeats.add(rows)
+    if repeats.places:
+        whole, prepared.rows, places = prepared.rows, Spool(room), numpy.array(repeats.places)
+        for batch in whole:
+            prepared.rows.add(batch.filter(~numpy.isin(numpy.arange(len(batch)), places)))
+            places = places[places >= len(batch)] - len(batch)
     return prepared
 
 
@@ -184,7 +234,7 @@ def report_unused(cluster: Connection, definition: Definition, plan: Plan, histo
     different, quiet = [], replace(history, on_skip=lambda _: None)
     for name in (it for it in history.rows if any(part.stream == it for part in plan.parts)):
         loaded, checksums = plan.loaded.get(name, Loaded()), _checksums(definition, plan, name, history)
-        rows = _prepared(definition, plan, name, [], quiet, checksums)
+        rows = _prepared(definition, plan, name, [], quiet, checksums, {})
         count = sum(map(len, _before(rows, [(history.until.get(name, 2**62), 0)] * plan.lanes)))
         counted = loaded.rows + sum(it["events"] for it in clocks_of(cluster, plan, name))
         if checksums.rows < loaded.rows or count > counted or _is_corrected(loaded, checksums):
@@ -192,7 +242,9 @@ def report_unused(cluster: Connection, definition: Definition, plan: Plan, histo
     _warn_ignored(plan, history, different)
 
 
-def _warm(cluster: Connection, plan: Plan, part: Part, prepared: Prepared, ends: list[_End]) -> None:
+def _warm(
+    cluster: Connection, plan: Plan, part: Part, prepared: Prepared, ends: list[_End], progress: bool | None
+) -> None:
     from pyarrow import compute
 
     def with_order(batch: Any) -> Any:
@@ -204,39 +256,34 @@ def _warm(cluster: Connection, plan: Plan, part: Part, prepared: Prepared, ends:
     rows = map(with_order, keyed_rows(_before(prepared, ends), part, part.by, COUNT | PAST))
     reading = Reading(row_name(part), reader_of(rows), key_names(part), {"units": {"ticket": "ms"}})
     settings = _history.settings(key_form(prepared, part.by), "ticket", None, _MEMORY_MIB)
-    with metered(None) as meter:
+    with metered(progress) as meter:
         ended = cluster._native.warm(plan.set_of(part), [(reading, reading.source(None))], settings, meter).wait()
     account((*ended[:5], []))
 
 
 def fill(
     cluster: Connection, definition: Definition, plan: Plan, parts: list[Part], history: History, *, is_served: bool
-) -> dict[str, int] | str:
-    """Notes in the plan that the parts are filled, and returns the number of rows before each cut.
-
-    If the history does not fit, it sends nothing and returns why.
-    """
+) -> str | None:
+    """Notes in the plan that the parts are filled. If the history does not fit, it sends nothing and returns why."""
     history.check(parts)
     if is_served and not parts:
         report_unused(cluster, definition, plan, history)
-        return {}
-    prepared, ends, counts, different = {}, {}, {}, []
+        return None
+    prepared, ends, different = {}, {}, []
     for name in dict.fromkeys(it.stream for it in parts if it.stream in history.rows):
         own = [it for it in parts if it.stream == name]
-        checksums = _checksums(definition, plan, name, history)
-        rows = prepared[name] = _prepared(definition, plan, name, own, history, checksums)
+        checksums, loaded = _checksums(definition, plan, name, history), plan.loaded.get(name, Loaded())
         clocks = clocks_of(cluster, plan, name) if is_served else [defaultdict[str, int](int)] * plan.lanes
-        cuts = ends[name] = [_cut(it, plan.loaded.get(name, Loaded()), lane) for lane, it in enumerate(clocks)]
-        if any(ties for _, ties in cuts) and any(it.is_pending for it in own):
-            missed = [cut for cut, end in zip(cuts, _ends(rows.rows, plan.lanes), strict=True) if cut[1] and end < cut]
-            if missed and not history.accept_gap:
-                return (
-                    f"the new features count the events of {name!r} from {_shown(max(missed)[0])} on, and its history lacks "
-                    "some before that; call `warm` when it has them all, or with accept_gap=True"
-                )
-            _check_ties(rows, cuts)
-            different += [name] if _is_corrected(plan.loaded.get(name, Loaded()), checksums) else []
-            counts[name] = sum(map(len, _before(rows, cuts)))
+        cuts = ends[name] = [_cut(it, loaded, lane) for lane, it in enumerate(clocks)]
+        has_missed = any(ties for _, ties in cuts) and any(it.is_pending for it in own)
+        late = answers.late(cluster, plan, name) if has_missed else {}
+        rows = prepared[name] = _prepared(definition, plan, name, own, history, checksums, late)
+        if has_missed:
+            # A lane that had no events still takes the rows from before all others.
+            cuts = ends[name] = [max(it, (_first_ms(clocks, loaded), 0)) for it in cuts]
+            if not history.accept_gap and (cause := _misfit(rows, cuts, clocks, loaded)):
+                return cause
+            different += [name] if _is_corrected(loaded, checksums) else []
             continue
         ends[name] = _ends(_before(rows, [(history.until.get(name, 2**62), 0)] * plan.lanes), plan.lanes)
         (latest_ms, is_filled), firsts = max(ends[name]), [it["first_ms"] for it in clocks if it["ties"]]
@@ -246,26 +293,14 @@ def fill(
                 "end that with `until`, or deploy with reset=True"
             )
         ties = [count if end_ms == latest_ms else 0 for end_ms, count in ends[name]]
-        until_ms = history.until.get(name, plan.loaded.get(name, Loaded()).until_ms)
-        plan.loaded[name] = Loaded(latest_ms, ties, until_ms, sum(map(len, _before(rows, ends[name]))), checksums.sums)
+        until_ms, (count, times) = history.until.get(name, loaded.until_ms), _tally(_before(rows, ends[name]))
+        plan.loaded[name] = Loaded(latest_ms, ties, until_ms, count, checksums.sums, rows.first_nanos // 10**6, times)
     compare_times({repr(name): it for name, it in prepared.items()})
     for part in parts:
         if part.stream in prepared:
-            _warm(cluster, plan, part, prepared[part.stream], ends[part.stream])
+            _warm(cluster, plan, part, prepared[part.stream], ends[part.stream], history.progress)
     for part in (it for it in plan.parts if any(it.stream == filled.stream for filled in parts)):
         part.is_pending = part.is_empty = False
     taken = {name: it for name, it in history.until.items() if name in plan.loaded}
     _warn_ignored(plan, replace(history, until=taken), different)
-    return counts
-
-
-def compare_counts(cluster: Connection, plan: Plan, counts: Mapping[str, int]) -> None:
-    """Warns if a history has not given new parts as many events as they have missed."""
-    for name, count in counts.items():
-        missed = plan.loaded.get(name, Loaded()).rows + sum(it["missed"] for it in clocks_of(cluster, plan, name))
-        if count != missed:
-            warnings.warn(
-                f"the new features have got {count:,} events of {name!r} from the history, where the others have counted "
-                f"{missed:,}; unless it was meant to begin at another time, late events are absent or count twice",
-                stacklevel=5,
-            )
+    return None

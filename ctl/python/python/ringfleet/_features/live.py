@@ -29,7 +29,7 @@ from .entry_code import MODE, message_names
 from .filling import History
 from .plan import Loaded, Plan
 from .slots import slots_of
-from .status import deployed_plan, plan_hash
+from .status import deployed_plan, lost_rows, plan_hash
 from .steps import ASK, BEFORE_UNTIL, CAUSES, GET, TELL
 from .streams import FeatureStream
 
@@ -165,8 +165,8 @@ class LiveFeatures:
         1
         >>> live.get({"key": 8}, time=7000), live.answers().to_pandas()["spent"].tolist()
         ({'spent': 190.0}, [190.0])
-        >>> len(live.log()), len(live.skipped()), len(live.unanswered())
-        (5, 0, 0)
+        >>> len(live.log()), len(live.skipped()), len(live.unanswered()), len(live.raised())
+        (5, 0, 0, 0)
         >>> live.pending, live.route()
         ([], '/v1/sets/served/actors/0/ask/paid')
         >>> manifests = live.connectors({"brokers": ["kafka:9093"]}, sources={paid: "payments"}, answers="scores")
@@ -175,7 +175,7 @@ class LiveFeatures:
 
     def __init__(self, cluster: Connection, definition: Definition) -> None:
         self.name, self._cluster, self._definition = definition.name, cluster, definition
-        self._first = self._reload()
+        self._first, self._lost = self._reload(), Counter[str]()
 
     def __repr__(self) -> str:
         return f"<ringfleet.LiveFeatures {self.name!r}>"
@@ -384,6 +384,7 @@ class LiveFeatures:
         Warns:
             UserWarning: Events are before the history's `until`, so they count nowhere. Or this call has so many rows
                 of a table's key ahead of the clock that they displace the current one, for a `latest` that is defined here.
+                Or full sets have lost rows of the stream.
         """
         import numpy
         import pyarrow
@@ -424,6 +425,12 @@ class LiveFeatures:
                 f"{early:,} events of {schema.name!r} count nowhere; of each, {CAUSES[BEFORE_UNTIL]}", stacklevel=2
             )
         ahead.warn()
+        if any(it.stream == schema.name and self._plan.only_counts(it) for it in self._plan.parts):
+            known, self._lost[schema.name] = self._lost[schema.name], lost_rows(self._cluster, self._plan, schema.name)
+            if (lost := self._lost[schema.name]) > known:
+                warnings.warn(
+                    f"{lost:,} rows of {schema.name!r} are lost so far; of each, {answers.LOST}", stacklevel=2
+                )
         skips.end(count)
         return sent
 
@@ -439,27 +446,28 @@ class LiveFeatures:
         until: Time | Mapping[Any, Time] | None = None,
         accept_gap: bool = False,
         on_skip: OnSkip = None,
+        progress: bool | None = None,
     ) -> None:
         """Gives new features their history, while all others serve. Features that have one ignore it, so it may be repeated.
 
-        New features count live from the latest time that their stream had reached at `deploy`, and the history gives
-        them the events before that. It may reach further. Then they appear in the answers, with a model that has waited
-        for them. A first history of a stream is taken whole, and must end before its live events.
+        New features count every event that arrives after `deploy`, however late, and the history gives them those that
+        came before. It may also have the others, and begin earlier. Then they appear in the answers, with a model that has
+        waited for them. A first history of a stream is taken whole, and must end before its live events.
 
         Args:
             history: As for [`training_set`][ringfleet.Features.training_set], with the events of one time in the order in
-                which they were sent. It must have the late events that arrive until this call ends, and no later ones.
+                which they were sent.
             until: As for [`deploy`][ringfleet.Features.deploy].
-            accept_gap: Go on although a history ends too early or is left out, and do not compare its number of events.
+            accept_gap: Take a history that lacks or adds events, such as one that only covers the new windows, or none.
             on_skip: As for `training_set`.
+            progress: As for `deploy`.
 
         Raises:
-            RefusedError: A history ends before the new features' live events begin, a first one reaches into the live
-                events, or another definition is deployed. Nothing has changed.
+            RefusedError: A history has another number of events, or other times, than the new features have missed; a first
+                one reaches into the live events; or another definition is deployed. Nothing has changed.
 
         Warns:
-            UserWarning: The history has given another number of events than the other features have counted, or a
-                different history or `until` is ignored.
+            UserWarning: A different history or `until` is ignored.
 
         Examples:
             >>> features = rf.Features("growing")
@@ -473,7 +481,7 @@ class LiveFeatures:
             ([], {'spent': 300.0, 'most': 250.0})
             >>> live.delete()
         """
-        given = History.of(self._definition, history, until, on_skip, accept_gap)
+        given = History.of(self._definition, history, until, on_skip, accept_gap=accept_gap, progress=progress)
         if cause := deployment.warm(self._cluster, self._definition, given):
             raise RefusedError(cause)
         self._reload()
@@ -515,15 +523,28 @@ class LiveFeatures:
         """Returns the bad events that have reached the cluster, with their `_stream` and `_cause`.
 
         They are from the durable topic `NAME.skipped`. It needs the operator role.
+
+        After them comes a row without values each time that a full set has ever refused to count a row, unless that
+        has left an event `unanswered`. Such a row still counts in the other sets.
         """
-        return as_table(answers.skipped(self._cluster, self._stored()))
+        plan = self._stored()
+        lost = {it: lost_rows(self._cluster, plan, it) for it in plan.streams}
+        return as_table(answers.skipped(self._cluster, plan, lost))
+
+    def raised(self) -> Table:
+        """Returns an event each time that a derived function has raised for it, with the `_feature` and the `_cause`.
+
+        That feature was missing in its answer. They are from the durable topic `NAME.raised`, and leave out `get`. It
+        needs the operator role.
+        """
+        return as_table(answers.raised(self._cluster, self._stored()))
 
     def unanswered(self) -> Table:
         """Returns the events of the last 7 days that were counted, but got no answer.
 
         `_missing` lists the sets that had no room for an event's key, so that it does not count there. If there are
         none, a derived function has exceeded a limit of handlers, and the topic `NAME.answer.skipped` says which.
-        Any other row that a full set loses, as of a table, is a `shard_full` dead letter, and makes the cluster unhealthy.
+        Any other row that a full set loses, as of a table, is in `skipped`.
         """
         return as_table(answers.unanswered(deployment.unfinished(self._cluster, self._reload()), self._plan))
 

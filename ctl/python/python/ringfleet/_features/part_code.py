@@ -115,6 +115,11 @@ def write_actor(module: Module, plan: Plan, part: Part, features: Mapping[str, F
     after += ["out.rows, out.newest_ms = self.rows, self.newest_ms"]
     body = [f"out = {values_name(part)}()", *when("m.mode & steps.READ", before), *when("m.mode & steps.COUNT", adds)]
     body += when("m.mode & steps.READ", [*after, send]) if is_live else [*when("m.mode & steps.READ", after), send]
+    if is_live:
+        # A full set refuses a row without telling its sender, so the entry counts the rows that have come.
+        confirmed = f"Confirmed({plan.number_of(part.stream)}, m.ticket // {plan.lanes})"
+        lane = f"rf.key_hash(m.ticket % {plan.lanes})"
+        body += when("m.mode == steps.COUNT", [f"ctx.tell({plan.name!a}, {lane}, {confirmed})"])
     body += when("self.rows == 0", ["ctx.stop()"])
     handler = method(f"on_row(self, m: {row_name(part)}, ctx: rf.Ctx)", body)
     return module.add(f"actor({plan.set_of(part)!a}, max_sends=1)", f"Part{part.number}", state + handler)

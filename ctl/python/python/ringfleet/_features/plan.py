@@ -60,7 +60,7 @@ class Scoring:
 class Loaded:
     """Where a stream's history has ended: its latest time, each lane's rows of that time, and where live events begin.
 
-    The `checksums` of its columns tell another history from it.
+    The `checksums` of its columns tell another history from it. `times` is the sum of its times, as a `Clock` has it.
     """
 
     latest_ms: int = 0
@@ -68,6 +68,8 @@ class Loaded:
     until_ms: int = 0
     rows: int = 0
     checksums: dict[str, int] = field(default_factory=dict)
+    first_ms: int = 0
+    times: int = 0
 
 
 @dataclass
@@ -114,6 +116,14 @@ class Plan:
     @property
     def answer_set(self) -> str:
         return f"{self.name}.answer"
+
+    @property
+    def derived(self) -> list[str]:
+        return [name for name, signature in self.features.items() if not signature]
+
+    def only_counts(self, part: Part) -> bool:
+        """Whether the part gets the rows that it counts apart from those that it answers, and so confirms them."""
+        return part.stream != self.answered or part.is_pending or part.by != part.on
 
     def set_of(self, part: Part) -> str:
         return f"{self.name}.part{part.number}"

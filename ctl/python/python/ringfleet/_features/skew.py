@@ -168,6 +168,9 @@ class _Comparison:
         with warnings.catch_warnings():
             # The summary counts those.
             warnings.filterwarnings("ignore", r"\d+ of the features are approximate")
+            if labels is not None:
+                # The first backfill has warned of these.
+                warnings.filterwarnings("ignore", r".* where its function raises")
             return training.training_set(self._definition, self._history, labels, options)
 
     def _rows_with_ties(self, name: str) -> Any:

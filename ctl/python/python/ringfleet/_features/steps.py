@@ -21,6 +21,8 @@ CAUSES = {
     FAILS_CHECK: "it fails the stream's `check`",
     BEFORE_UNTIL: "its time is before the history's `until`, which only reset=True changes",
 }
+# What a derived function may raise. The code of each is its position from 1.
+ERRORS = ("ZeroDivisionError", "OverflowError", "ValueError", "LookupError", "TypeError", "AttributeError", "Exception")
 
 _EPOCH = datetime(1970, 1, 1)
 _MILLISECOND = timedelta(milliseconds=1)

@@ -19,13 +19,13 @@ from .._types import Table
 from .batches import Spool, batch_of, columns_of, has_texts_only, is_in_memory, picked, reader_of, spread
 from .cleaning import OnSkip, Rows, Skips, Source
 from .code import Module
-from .computing import Step, Steps
+from .computing import RAISED, Step, Steps
 from .definition import Definition
 from .functions import Function
 from .part_code import row_name
 from .plan import Part
 from .prepared import OWN, Prepared, compare_times, has_key, key_form, key_names, keyed_rows, part_rows
-from .steps import COUNT, READ
+from .steps import COUNT, ERRORS, READ
 
 _IS_GOOD = f"{OWN}is_good"
 
@@ -100,6 +100,7 @@ class _Job:
         self.settings = _history.settings("auto", "at_ms", None, options.memory_mib)
         self.derived = {name: it._function for name, it in definition.features.items() if it._function}
         self.inexact: Counter[str] = Counter()
+        self.raised: Counter[tuple[str, str]] = Counter()
         answered = [self.plan.answered] if labels is None else []
         for name in [*answered, *(it.stream for it in self.plan.parts)]:
             if name not in self.given:
@@ -195,7 +196,7 @@ class _Job:
             return module.derive(target, function, values, self.definition.kinds_before(name))
 
         steps = [
-            Step(name, "float", self.definition.reads(name), partial(write, name, it))
+            Step(name, "float", self.definition.reads(name), partial(write, name, it), is_derived=True)
             for name, it in self.derived.items()
         ]
         return Steps(steps, self.definition.kinds_before(None))
@@ -207,6 +208,14 @@ class _Job:
         if masks.any():
             for name, (owner, at) in self.plan.places().items():
                 self.inexact[name] += int(numpy.count_nonzero(masks & numpy.uint64(1 << at))) if owner is part else 0
+
+    def _count_raised(self, columns: dict[str, Any]) -> None:
+        import numpy
+
+        for name in self.derived:
+            if (codes := columns[RAISED + name].fill_null(0).to_numpy()).any():
+                counts = zip(ERRORS, numpy.bincount(codes)[1:].tolist(), strict=False)
+                self.raised.update({(name, error): count for error, count in counts if count})
 
     def batches(self) -> tuple[Source, Iterator[Any]]:
         steps, classes = self._steps(), self.definition.offline(self.plan)
@@ -243,6 +252,7 @@ class _Job:
                     details_of(name, at, own["rows"], own["newest_ms"], own["inexact"]) if self.options.details else {}
                 )
             columns, causes = steps.run(columns, len(batch))
+            self._count_raised(columns)
             rows = numpy.flatnonzero(is_good)
             skips.add(first_row, {int(rows[at]): cause for at, cause in causes.items()})
             found = spread({name: columns[name] for name in features} | details, is_good)
@@ -255,6 +265,9 @@ class _Job:
             yield batch_of(passed | found)
             first_row += len(original)
         skips.end(first_row)
+        for (name, error), count in self.raised.items():
+            said = f"{name!r} is missing in {count:,} of {first_row:,} rows, where its function raises {error}"
+            warnings.warn(f"{said}; return None where that is meant", stacklevel=4)
         if inexact := +self.inexact:
             (name, count), *_ = inexact.most_common(1)
             advice = "raise `capacity`, keep buckets with `step`, or see which with details=True"
