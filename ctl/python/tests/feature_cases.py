@@ -156,5 +156,5 @@ def wide(name: str) -> rf.Features:
                 f[f"{key}_{statistic}_{hours}"] = getattr(window, statistic)("amount")
     for hours in range(1, 11):
         card, store = f"card_count_{hours}", f"shop_count_{hours}"
-        f[f"share_{hours}"] = lambda row: row[card] / row[store]  # noqa: B023
+        f[f"share_{hours}"] = lambda row: row[card] / row[store] if row[store] else None  # noqa: B023
     return f
