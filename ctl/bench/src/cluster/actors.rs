@@ -33,10 +33,10 @@ fn between(started_ms: u64, ended_ms: u64) -> Duration {
 /// Counts messages, three to a transfer.
 pub(super) async fn bank(run: &Run<'_>, zipf: bool) -> CtlResult<Measured> {
     let (bank, chains) = (create_bank(run, "bank").await?, run.args.in_flight);
-    let before = Usage::now(run.bed);
+    let before = Usage::now(run.bed).await;
     let started_ms = bank.start(chains, zipf, run.args.duration).await?;
     run.env.sleep(run.args.duration).await;
-    let used = before.elapsed(run.bed);
+    let used = before.elapsed(run.bed).await;
     let totals = bank.finish(chains).await?;
     bank.check(chains, &totals).map_err(|cause| CtlError::failed(ATTEMPT, cause))?;
     Ok(Measured::new(3 * totals.transfers, between(started_ms, totals.last_ms)).costing(used))
@@ -48,10 +48,10 @@ pub(super) async fn sums(run: &Run<'_>, zipf: bool, combine: bool) -> CtlResult<
     let started_ms = sums.open().await?;
     let mut start = StartSums::new(run.args.actors, chains, u32::MAX, zipf, combine);
     start.chain.until_ms = started_ms + run.args.duration.as_millis() as u64;
-    let before = Usage::now(run.bed);
+    let before = Usage::now(run.bed).await;
     sums.tell(&start).await?;
     run.env.sleep(run.args.duration).await;
-    let used = before.elapsed(run.bed);
+    let used = before.elapsed(run.bed).await;
     // Additions may be in flight after their chains have ended.
     let (deadline, mut last) = (run.env.now() + run.args.timeout, Totals::default());
     loop {
@@ -102,14 +102,14 @@ async fn couriers<M: AnyMessage>(
     deliveries(run, &session).await?;
     run.bed.wait_for_final_code().await?;
 
+    let before = Usage::now(run.bed).await;
     // The nodes are on this machine, so its clock is the cluster's.
     let (started_ms, end) = (run.env.wall_ms(), run.env.now() + run.args.duration);
     let until_ms = started_ms + run.args.duration.as_millis() as u64;
     let first = |seed: u32| (random_key(seed.into(), actors), message(Route { until_ms, hops: 0, seed, actors }));
-    let before = Usage::now(run.bed);
     run.tell_all(&session, SET_A, (0..chains).map(first)).await?;
     run.env.sleep_until(end + POLL).await;
-    let used = before.elapsed(run.bed);
+    let used = before.elapsed(run.bed).await;
     while deliveries(run, &session).await?.finished < chains && run.env.now() < end + run.args.timeout {
         run.env.sleep(POLL).await;
     }

@@ -82,7 +82,7 @@ pub(super) async fn check_echoes(run: &Run<'_>, session: &Session, asks: u64) ->
 }
 
 async fn on_clients(run: &Run<'_>, set: &'static str, load: Load) -> CtlResult<(u64, Measured)> {
-    let before = Usage::now(run.bed);
+    let before = Usage::now(run.bed).await;
     let connected = Arc::new(Barrier::new(run.args.clients.into()));
     let clients = (0..run.args.clients).map(|number| {
         let (context, args, connected) = (run.bed.local.context(Role::Client), run.args.clone(), connected.clone());
@@ -93,7 +93,7 @@ async fn on_clients(run: &Run<'_>, set: &'static str, load: Load) -> CtlResult<(
         })
     });
     let (count, time) = Work::total(&try_join_all(clients).await?);
-    Ok((count, Measured::new(count, time).costing(before.elapsed(run.bed))))
+    Ok((count, Measured::new(count, time).costing(before.elapsed(run.bed).await)))
 }
 
 /// A session, and the set that it sends to.

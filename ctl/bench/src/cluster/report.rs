@@ -21,6 +21,8 @@ pub(super) struct Measured {
     bytes_per_second: Option<f64>,
     client_cpu_seconds_per_million: Option<f64>,
     node_cpu_seconds_per_million: Option<f64>,
+    /// The agents' loops' share of the nodes' time.
+    loop_percent: Option<f64>,
     wire_bytes_per_message: Option<f64>,
     p50_us: Option<f64>,
     p99_us: Option<f64>,
@@ -46,9 +48,11 @@ impl Measured {
     /// With what all its messages have used.
     pub(super) fn costing(self, used: Usage) -> Self {
         let each = |total: Option<f64>| Some(total? / self.count.filter(|count| *count > 0)? as f64);
+        let node_seconds = used.node_seconds.filter(|seconds| *seconds > 0.0);
         Self {
             client_cpu_seconds_per_million: each(used.client_seconds).map(|seconds| seconds * 1e6),
             node_cpu_seconds_per_million: each(used.node_seconds).map(|seconds| seconds * 1e6),
+            loop_percent: used.loop_seconds.zip(node_seconds).map(|(part, all)| 100.0 * part / all),
             wire_bytes_per_message: each(used.wire_bytes),
             ..self
         }
@@ -140,7 +144,7 @@ impl Report {
     pub(super) fn tables(&self) -> String {
         let whole = |figure: Option<f64>| or_dash(figure.map(|figure| thousands(figure.round() as u64)));
         let fraction = |figure: Option<f64>, digits| or_dash(figure.map(|figure| format!("{figure:.digits$}")));
-        let headings = ["COUNT", "PER SECOND", "MB/S", "CLIENT CPU S/M", "NODE CPU S/M", "WIRE B"];
+        let headings = ["COUNT", "PER SECOND", "MB/S", "CLIENT CPU S/M", "NODE CPU S/M", "LOOP %", "WIRE B"];
         let rates = self.table(false, &headings, |Row { measured, .. }| {
             let megabytes = measured.bytes_per_second.map(|bytes| bytes / 1e6);
             vec![
@@ -149,6 +153,7 @@ impl Report {
                 whole(megabytes),
                 fraction(measured.client_cpu_seconds_per_million, 3),
                 fraction(measured.node_cpu_seconds_per_million, 3),
+                fraction(measured.loop_percent, 1),
                 fraction(measured.wire_bytes_per_message, 1),
             ]
         });
@@ -192,7 +197,7 @@ mod tests {
 
     #[test]
     fn ratios_compare_rows_of_the_same_devices_and_a_failed_row_has_no_figures() {
-        let used = Usage { client_seconds: None, node_seconds: Some(4.0), wire_bytes: Some(1e6) };
+        let used = Usage { client_seconds: None, node_seconds: Some(4.0), loop_seconds: Some(0.1), wire_bytes: Some(1e6) };
         let row = |kind, devices: &str, count, bytes| {
             let measured = Measured::new(count, Duration::from_secs(2)).of_bytes(bytes).costing(used);
             Row::new(kind, Some(devices.to_owned()), None, Ok(measured))
@@ -208,13 +213,13 @@ mod tests {
         let report = Report::new(16, "gpu:0".to_owned(), 1, rows, against);
         assert_eq!(report.failures(), ["tells"]);
         let expected = "cores: 16, clients: 1
-            ROW DEVICES COUNT PER SECOND MB/S CLIENT CPU S/M NODE CPU S/M WIRE B RATIO BASELINE AGAINST CHECK
-            tells gpu:0 - - - - - - - quic - checking the counts: 9 tells handled, expected 10
-            asks gpu:0 10 5 0 - 400000.000 100000.0 - tells - ok
-            short gpu:0 800,000 400,000 13 - 5.000 1.2 - - 4.000 ok
-            short cpu:12 200,000 100,000 3 - 20.000 5.0 - - - ok
-            long gpu:0 200,000 100,000 26 - 20.000 5.0 2.000 short 16.000 ok
-            long cpu:12 12,500 6,250 2 - 320.000 80.0 0.500 short - ok";
+            ROW DEVICES COUNT PER SECOND MB/S CLIENT CPU S/M NODE CPU S/M LOOP % WIRE B RATIO BASELINE AGAINST CHECK
+            tells gpu:0 - - - - - - - - quic - checking the counts: 9 tells handled, expected 10
+            asks gpu:0 10 5 0 - 400000.000 2.5 100000.0 - tells - ok
+            short gpu:0 800,000 400,000 13 - 5.000 2.5 1.2 - - 4.000 ok
+            short cpu:12 200,000 100,000 3 - 20.000 2.5 5.0 - - - ok
+            long gpu:0 200,000 100,000 26 - 20.000 2.5 5.0 2.000 short 16.000 ok
+            long cpu:12 12,500 6,250 2 - 320.000 2.5 80.0 0.500 short - ok";
         let tables = report.tables();
         assert!(tables.split_whitespace().eq(expected.split_whitespace()), "{tables}");
     }

@@ -1,5 +1,8 @@
 //! What a load costs: processor time of the clients and of the nodes, and bytes on the loopback interface.
 
+use ringfleet_commands::metrics::Metrics;
+use ringfleet_node::stages;
+
 use crate::testbed::Testbed;
 
 /// Linux reports processor time in hundredths of a second, whatever its timer's rate.
@@ -12,30 +15,51 @@ pub(super) struct Usage {
     pub(super) client_seconds: Option<f64>,
     /// Of all nodes and their device processes.
     pub(super) node_seconds: Option<f64>,
+    /// The part of that which their agents' loops took. Nodes count it only with [`stages::VARIABLE`].
+    pub(super) loop_seconds: Option<f64>,
     /// Both directions, with UDP and IP headers. Other programs' traffic counts too.
     pub(super) wire_bytes: Option<f64>,
 }
 
 impl Usage {
-    pub(super) fn now(bed: &Testbed) -> Self {
+    /// The metrics are read first here, and last in [`Usage::elapsed`], so that serving them does not count.
+    pub(super) async fn now(bed: &Testbed) -> Self {
+        let loop_seconds = loop_seconds(bed).await;
+        Self { loop_seconds, ..Self::of_processes(bed) }
+    }
+
+    fn of_processes(bed: &Testbed) -> Self {
         let node = |node: &ringfleet_local::cluster::Process| family_seconds(node.pid?.try_into().ok()?);
         let devices = std::fs::read_to_string("/proc/net/dev").unwrap_or_default();
         Self {
             client_seconds: process_seconds(std::process::id()),
             node_seconds: bed.local.nodes().map(node).sum(),
+            loop_seconds: None,
             wire_bytes: loopback_bytes(&devices),
         }
     }
 
     /// What was used since this was read.
-    pub(super) fn elapsed(self, bed: &Testbed) -> Self {
-        let (now, less) = (Self::now(bed), |after: Option<f64>, before: Option<f64>| Some(after? - before?));
+    pub(super) async fn elapsed(self, bed: &Testbed) -> Self {
+        let (now, less) = (Self::of_processes(bed), |after: Option<f64>, before: Option<f64>| Some(after? - before?));
         Self {
             client_seconds: less(now.client_seconds, self.client_seconds),
             node_seconds: less(now.node_seconds, self.node_seconds),
+            loop_seconds: less(loop_seconds(bed).await, self.loop_seconds),
             wire_bytes: less(now.wire_bytes, self.wire_bytes),
         }
     }
+}
+
+async fn loop_seconds(bed: &Testbed) -> Option<f64> {
+    std::env::var_os(stages::VARIABLE)?;
+    bed.metrics().await.ok()?.iter().map(|page| stage_seconds(page, "loop")).sum()
+}
+
+/// `None` for a node that does not time its tasks.
+pub(crate) fn stage_seconds(page: &Metrics, stage: &str) -> Option<f64> {
+    let mut samples = page.named("ringfleet_stage_cpu_seconds_total");
+    samples.find(|sample| sample.label("stage") == Some(stage)).map(|sample| sample.value)
 }
 
 pub(crate) fn process_seconds(pid: u32) -> Option<f64> {

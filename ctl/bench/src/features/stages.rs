@@ -3,7 +3,7 @@
 use ringfleet_commands::metrics::Metrics;
 use ringfleet_config::error::CtlResult;
 
-use crate::cluster::usage::{family, process_seconds, thread_seconds};
+use crate::cluster::usage::{family, process_seconds, stage_seconds, thread_seconds};
 use crate::testbed::Testbed;
 
 /// `other` is what the rest leave of the total.
@@ -38,17 +38,11 @@ impl Clocks {
         })
     }
 
-    /// `None` for a node that does not time its tasks.
-    fn tasks(&self, stage: &str) -> Option<f64> {
-        let mut samples = self.page.named("ringfleet_stage_cpu_seconds_total");
-        samples.find(|sample| sample.label("stage") == Some(stage)).map(|sample| sample.value)
-    }
-
     /// The seconds since `before` in all, and for each of [`STAGES`]. The reader's thread has taken `reader` of them.
     pub(super) fn since(&self, before: &Self, reader: f64) -> (f64, [Option<f64>; STAGES.len()]) {
         let own = self.own - before.own;
         let total = own + self.cluster - before.cluster;
-        let tasks = |stage| Some(self.tasks(stage)? - before.tasks(stage)?);
+        let tasks = |stage| Some(stage_seconds(&self.page, stage)? - stage_seconds(&before.page, stage)?);
         let mut stages = STAGES.map(|stage| match stage {
             // The time of a process is rounded down to hundredths of a second, so a difference may be negative.
             "client" => Some((own - reader).max(0.0)),
