@@ -127,7 +127,7 @@ pub const MUTANTS: &[Entry] = &[
     at_t1(code(Code::ZombieWriter, "zombie-writer", "C5", "journal-zombies", 30, 5)),
     at_t1(code(Code::ShadowOmitsMessages, "shadow-omits-messages", "C5", "snapshot-devices", 30, 10)),
     code(Code::TrunkDetachedUntold, "trunk-detached-untold", "C3", "migrations", 10, 5),
-    code(Code::TrunkRowsUncounted, "trunk-rows-uncounted", "C3", "migrations", 10, 5),
+    code(Code::TrunkRowsUncounted, "trunk-rows-uncounted", "C8", "migrations", 10, 5),
     at_t1(code(Code::TrunkAckedEarly, "trunk-acked-early", "C3", "devices", 60, 10)),
     code(Code::TrunkRowsUnsent, "trunk-rows-unsent", "C3", "leases", 30, 20),
 ];

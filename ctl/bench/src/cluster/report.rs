@@ -197,7 +197,8 @@ mod tests {
 
     #[test]
     fn ratios_compare_rows_of_the_same_devices_and_a_failed_row_has_no_figures() {
-        let used = Usage { client_seconds: None, node_seconds: Some(4.0), loop_seconds: Some(0.1), wire_bytes: Some(1e6) };
+        let used =
+            Usage { client_seconds: None, node_seconds: Some(4.0), loop_seconds: Some(0.1), wire_bytes: Some(1e6) };
         let row = |kind, devices: &str, count, bytes| {
             let measured = Measured::new(count, Duration::from_secs(2)).of_bytes(bytes).costing(used);
             Row::new(kind, Some(devices.to_owned()), None, Ok(measured))
