@@ -100,7 +100,7 @@ impl Rows {
     }
 
     /// Appends several rows as [`Rows::push_from`] does.
-    pub(crate) fn extend_from(&mut self, other: &Self, range: Range<usize>) {
+    pub fn extend_from(&mut self, other: &Self, range: Range<usize>) {
         // Appends their ends to `own`, which goes on from `len`. Returns the bytes that they span.
         let shift = |own: &mut Vec<usize>, len: usize, ends: &[usize]| {
             let [from, to] = [range.start, range.end].map(|at| at.checked_sub(1).map_or(0, |before| ends[before]));

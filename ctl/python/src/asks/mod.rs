@@ -32,7 +32,7 @@ async fn read_all(mut chunks: Chunks) -> Result<(Rows, Vec<String>)> {
             (has_more, chunks, rows) = env().run_blocking(move || (chunks.fill(&mut rows), chunks, rows)).await;
         }
         let has_more = has_more.map_err(|Error { kind, message }| kind.because(message + "; no row was sent"))?;
-        (0..rows.len()).for_each(|at| all.push_from(&rows, at));
+        all.extend_from(&rows, 0..rows.len());
         if !has_more {
             return Ok((all, chunks.take_warnings()));
         }

@@ -74,15 +74,18 @@ impl Message {
     /// Also returns the indices of the replies of this kind that are too short for its fields.
     fn decode(&mut self, replies: &Replies) -> Result<(Columns, Vec<usize>)> {
         let (mut has_row, mut unread) = (vec![true; replies.len()], Vec::new());
+        let mut payloads = Vec::with_capacity(replies.len());
         for (at, reply) in replies.iter().enumerate() {
-            let own = reply.ok().filter(|reply| reply.kind == self.kind);
-            if own.is_some_and(|reply| self.builder.push(0, None, reply.payload).is_ok()) {
-                continue;
+            match reply.ok().filter(|reply| reply.kind == self.kind).map(|reply| reply.payload) {
+                Some(own) if own.len() >= self.zeros.len() || self.builder.takes(own.len()) => payloads.push(own),
+                short => {
+                    has_row[at] = false;
+                    unread.extend(short.map(|_| at));
+                    payloads.push(&self.zeros[..]);
+                }
             }
-            has_row[at] = false;
-            unread.extend(own.map(|_| at));
-            self.builder.push(0, None, &self.zeros).map_err(|error| Kind::Actor.because(error))?;
         }
+        self.builder.extend(&payloads).map_err(|error| Kind::Actor.because(error))?;
         let batch = self.builder.finish();
         let arrays = batch.columns()[1..].iter().map(|array| with_nulls(array, &has_row)).collect::<Result<_>>()?;
         Ok((Columns { kind: self.kind, arrays, has_row }, unread))

@@ -63,6 +63,31 @@ impl BatchBuilder {
         Ok(())
     }
 
+    /// Whether a row of so many bytes has all fields.
+    #[must_use]
+    pub fn takes(&self, bytes: usize) -> bool {
+        self.layout.check(bytes).is_ok()
+    }
+
+    /// Adds rows whose key is 0, or after an error none. It copies numbers a column at a time.
+    pub fn extend(&mut self, rows: &[&[u8]]) -> Result<(), MessageError> {
+        self.layout.check(rows.iter().map(|row| row.len()).min().unwrap_or(usize::MAX))?;
+        if !(self.layout.summaries.is_empty() && self.offsets.is_empty()) {
+            return rows.iter().try_for_each(|row| self.push(0, None, row));
+        }
+        rows.iter().for_each(|_| self.keys.push(0, None));
+        self.len += rows.len();
+        for (field, column) in self.layout.fields.iter().zip(&mut self.columns) {
+            let (range, is_number) = (field.range(), matches!(field.kind, Kind::Number(_)));
+            match column {
+                Column::Numbers(buffer, _) if is_number && range.len() == 8 => gather::<8>(rows, range.start, buffer),
+                Column::Numbers(buffer, _) if is_number && range.len() == 4 => gather::<4>(rows, range.start, buffer),
+                other => rows.iter().for_each(|row| other.push(&field.kind, &row[field.range()])),
+            }
+        }
+        Ok(())
+    }
+
     /// The rows since the last batch.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -114,6 +139,12 @@ fn push_all(layout: &Layout, columns: &mut [Column], bytes: &[u8]) {
     for (field, column) in layout.fields.iter().zip(columns) {
         column.push(&field.kind, &bytes[field.range()]);
     }
+}
+
+/// Copies of a constant size are single stores.
+fn gather<const BYTES: usize>(rows: &[&[u8]], offset: usize, buffer: &mut MutableBuffer) {
+    buffer.reserve(rows.len() * BYTES);
+    rows.iter().for_each(|row| buffer.extend_from_slice(&row[offset..][..BYTES]));
 }
 
 fn finish_all(layout: &Layout, columns: &mut [Column]) -> (Fields, Vec<ArrayRef>) {
@@ -238,5 +269,26 @@ impl Column {
                 Arc::new(array.expect("each row was pushed to every member"))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_control::FieldReport;
+
+    use super::*;
+
+    #[test]
+    fn rows_that_are_added_together_give_the_batch_of_single_rows() {
+        let field =
+            |name: &str, scalar, count, offset_bytes| FieldReport { name: name.into(), scalar, count, offset_bytes };
+        let fields = [field("a", Scalar::I64, 0, 0), field("b", Scalar::U32, 0, 8), field("c", Scalar::U16, 2, 12)];
+        let [mut together, mut single] = [(); 2].map(|()| BatchBuilder::new(&Layout::of_fields(&fields, 16), false));
+        let bytes = Vec::from_iter(0..51_u8);
+        let rows = Vec::from_iter(bytes.chunks(17));
+        assert!(together.extend(&[rows[0], &bytes[..15]]).is_err());
+        together.extend(&rows).unwrap();
+        rows.iter().for_each(|row| single.push(0, None, row).unwrap());
+        assert_eq!(together.finish(), single.finish());
     }
 }
