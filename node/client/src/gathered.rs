@@ -1,5 +1,6 @@
 //! Batches that are too short for long runs, gathered as columns until the driver sorts them together (C3).
 
+use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::{ActorKey, Envelope};
 use ringfleet_runs::{Bundle, MIXED_SHARDS_MIN, Rows, Sharding};
 
@@ -50,6 +51,12 @@ impl Gathered {
         }
         self.keys.extend(keys);
         let (start, width) = (self.payloads.len(), self.header.message_len());
+        if width > PAYLOAD_BYTES_MAX {
+            let rows = self.keys.len() - start / width;
+            self.payloads.reserve(rows * width);
+            payloads.take(rows).for_each(|payload| self.payloads.extend_from_slice(&payload[..width]));
+            return;
+        }
         self.payloads.resize(self.keys.len() * width, 0);
         let column = &mut self.payloads[start..];
         // A constant width is copied without a call.

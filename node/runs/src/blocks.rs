@@ -34,12 +34,20 @@ pub enum Forms {
     Runs,
 }
 
+fn can_copy(run: &Run, rows: &Range<usize>, is_long: bool) -> bool {
+    run.layout().is_long() == is_long && run.is_whole(rows.clone())
+}
+
 impl Queue {
     /// Appends one base and its columns, for as many of these slots as share them well: at least the first message. Runs that are
     /// alike are joined by copying their columns, which bypasses their guards.
     pub fn pack(&self, range: Range<usize>, buffer: &mut Vec<u8>, forms: Forms) -> Summary {
         if forms == Forms::Short || !self.may_have_long() {
             return self.pack_as(range, buffer, false);
+        }
+        // Finding the end of the stretch would read all later runs again for each block.
+        if let Some(summary) = self.copy_alike(range.clone(), buffer, true) {
+            return summary;
         }
         let (count, is_long) = self.first_block(range.clone(), if forms == Forms::Runs { 0 } else { STRETCH_MIN });
         self.pack_as(range.start..range.start + count, buffer, is_long)
@@ -73,27 +81,33 @@ impl Queue {
         (end, matches!(first, Shape::Long(..)))
     }
 
+    /// Joins the first runs by copying their columns. `None` unless they are alike, long if `is_long`, and enough.
+    fn copy_alike(&self, range: Range<usize>, buffer: &mut Vec<u8>, is_long: bool) -> Option<Summary> {
+        let parts = self.parts(range.clone());
+        let Some(Part::Packed(first, _)) = parts.clone().next() else { return None };
+        let alike = parts.map_while(|part| match part {
+            Part::Packed(run, rows) if run.is_like(first) && can_copy(run, &rows, is_long) => Some((run, rows)),
+            _ => None,
+        });
+        let count: usize = alike.clone().map(|(_, rows)| rows.len()).sum();
+        if count < range.len().min(COPY_MIN) {
+            return None;
+        }
+        let layout = first.layout();
+        buffer.extend_from_slice(bytemuck::bytes_of(&first.base));
+        for column in Column::ALL.into_iter().filter(|&column| layout.width(column) > 0) {
+            alike.clone().for_each(|(run, rows)| buffer.extend_from_slice(run.column(column, rows)));
+        }
+        let may_ask = layout.width(Column::Kind) > 0 || first.base.envelope().flags().has(Flags::ASK);
+        Some(Summary { count, layout, is_simple: true, may_ask })
+    }
+
     /// Writes a long block only if `may_be_long`, and the slots make one.
     fn pack_as(&self, range: Range<usize>, buffer: &mut Vec<u8>, may_be_long: bool) -> Summary {
-        let parts = self.parts(range.clone());
-        let can_copy =
-            |run: &Run, rows: &Range<usize>| run.layout().is_long() == may_be_long && run.is_whole(rows.clone());
-        if let Some(Part::Packed(first, _)) = parts.clone().next() {
-            let alike = parts.clone().map_while(|part| match part {
-                Part::Packed(run, rows) if run.is_like(first) && can_copy(run, &rows) => Some((run, rows)),
-                _ => None,
-            });
-            let count: usize = alike.clone().map(|(_, rows)| rows.len()).sum();
-            if count >= range.len().min(COPY_MIN) {
-                let layout = first.layout();
-                buffer.extend_from_slice(bytemuck::bytes_of(&first.base));
-                for column in Column::ALL.into_iter().filter(|&column| layout.width(column) > 0) {
-                    alike.clone().for_each(|(run, rows)| buffer.extend_from_slice(run.column(column, rows)));
-                }
-                let may_ask = layout.width(Column::Kind) > 0 || first.base.envelope().flags().has(Flags::ASK);
-                return Summary { count, layout, is_simple: true, may_ask };
-            }
+        if let Some(summary) = self.copy_alike(range.clone(), buffer, may_be_long) {
+            return summary;
         }
+        let parts = self.parts(range.clone());
         let pack = |buffer: &mut Vec<u8>, slots: &[Envelope]| match may_be_long && are_long(slots) {
             true => pack_long(buffer, slots),
             false => crate::pack(buffer, slots.iter().copied()),
@@ -105,7 +119,12 @@ impl Queue {
         for part in parts {
             match part {
                 Part::Plain(plain) => slots.extend_from_slice(plain),
-                Part::Packed(run, rows) if rows.len() >= COPY_MIN && !slots.is_empty() && can_copy(run, &rows) => break,
+                Part::Packed(run, rows) if rows.len() >= COPY_MIN && !slots.is_empty() && can_copy(run, &rows, may_be_long) => break,
+                Part::Packed(run, rows) if may_be_long => {
+                    let start = slots.len();
+                    slots.resize(start + rows.len(), Envelope::default());
+                    run.slice(rows).expand(&mut slots[start..]);
+                }
                 Part::Packed(run, rows) => slots.extend(run.envelopes(rows)),
             }
         }

@@ -163,6 +163,13 @@ impl Layout {
         usize::from(self.payload_bytes).div_ceil(PAYLOAD_BYTES_MAX).max(1)
     }
 
+    /// The bytes of a row's last slot that belong to the row.
+    #[inline(always)]
+    fn last_mask(self) -> Payload {
+        let bytes = usize::from(self.payload_bytes) - (self.stride() - 1) * PAYLOAD_BYTES_MAX;
+        std::array::from_fn(|word| mask(bytes.saturating_sub(8 * word)))
+    }
+
     /// The row of a slot, and which of the row's slots it is.
     #[inline(always)]
     pub(crate) fn locate(self, slot: usize) -> (usize, usize) {
@@ -381,10 +388,23 @@ impl<'a> Block<'a> {
     }
 
     fn expand_long(&self, first: usize, into: &mut [Envelope]) {
-        let ((mut row, mut part), read) = (self.layout.locate(first), self.reader());
-        for slot in into {
-            *slot = read(row, part);
-            (row, part) = if part + 1 < self.layout.stride() { (row, part + 1) } else { (row + 1, 0) };
+        let (layout, read) = (self.layout, self.reader());
+        let ((row, part), last, width) = (layout.locate(first), layout.stride() - 1, layout.width(Column::Payload));
+        let (begun, rest) = into.split_at_mut(if part == 0 { 0 } else { into.len().min(last + 1 - part) });
+        begun.iter_mut().zip(part..).for_each(|(slot, part)| *slot = read(row, part));
+        let (payloads_at, last_mask) = (self.rows * layout.bytes_before(Column::Payload), layout.last_mask());
+        for (message, row) in rest.chunks_mut(last + 1).zip(row + usize::from(part > 0)..) {
+            let head = read(row, 0);
+            message[0] = head;
+            for (slot, part) in message[1..].iter_mut().zip(1_usize..) {
+                let at = payloads_at + row * width + part * PAYLOAD_BYTES_MAX;
+                let mut payload: Payload = bytemuck::cast(load::<PAYLOAD_BYTES_MAX>(self.bytes, at));
+                if part == last {
+                    payload = std::array::from_fn(|word| payload[word] & last_mask[word]);
+                }
+                let bits = continuation_bits(head.bits, last - part);
+                *slot = Envelope { bits, payload: bytemuck::cast(payload), ..head };
+            }
         }
     }
 
@@ -412,8 +432,7 @@ impl<'a> Block<'a> {
             (at, width)
         });
         let (masks, last) = (columns.map(|(_, width)| mask(width)), layout.stride() - 1);
-        let last_bytes = payload_bytes - last * PAYLOAD_BYTES_MAX;
-        let last_mask: Payload = std::array::from_fn(|word| mask(last_bytes.saturating_sub(8 * word)));
+        let last_mask = layout.last_mask();
         inlined(
             #[inline(always)]
             move |row, part| {

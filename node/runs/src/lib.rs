@@ -29,7 +29,7 @@ pub use bundle::{Bundle, Destination, MIXED_SHARDS_MIN};
 pub use columns::{BASE_BYTES, Base, Block, Column, Layout, Summary, is_simple, pack};
 pub use division::{Counts, Divided, Divider, Division, Share};
 pub use keys::{ShardKeys, Sharding};
-pub use long::begins_long;
+pub use long::{begins_long, complete_long};
 pub use mixed::{Groups, NO_SHARD};
 pub use queue::{Part, Queue};
 pub use record::{RECORD, is_record, may_be_records};

@@ -29,6 +29,16 @@ pub(crate) fn continuation_bits(first: u16, after: usize) -> u16 {
     (first & FLAG_BITS) | ((after as u16) << SLOTS_SHIFT) | LEN_CONTINUATION
 }
 
+/// Whether the slots begin with all later ones of the message whose first slot is `first`, which is short or [long](begins_long).
+#[inline(always)]
+#[must_use]
+pub fn complete_long<'a>(first: &Envelope, mut slots: impl Iterator<Item = &'a Envelope>) -> bool {
+    (0..usize::from(first.following_slots())).rev().all(|after| {
+        let expected = Base::of(&Envelope { bits: continuation_bits(first.bits, after), ..*first });
+        slots.next().is_some_and(|slot| Base::of(slot) == expected)
+    })
+}
+
 /// What the messages of one run have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
@@ -60,7 +70,7 @@ pub(crate) fn are_long(slots: &[Envelope]) -> bool {
     let stride = first.slots_after() + 1;
     let is_like_first = |message: &[Envelope]| {
         (message[0].kind, message[0].bits) == (first.kind, first.bits)
-            && message.is_sorted_by(|previous, next| next.continues(previous))
+            && complete_long(&message[0], message[1..].iter())
     };
     slots.len().is_multiple_of(stride) && slots.chunks_exact(stride).all(is_like_first)
 }
@@ -114,6 +124,20 @@ pub(crate) mod tests {
             let run = Run::of(&slots);
             assert_eq!((run.layout().row_bytes(), run.messages(), run.len()), (bytes + 2, 5, slots.len()));
             assert!(run.iter().eq(slots.iter().copied()), "{bytes} bytes");
+        }
+    }
+
+    #[test]
+    fn a_long_message_is_complete_only_if_no_bit_of_a_later_header_differs() {
+        for bytes in [33, 80, MESSAGE_BYTES_MAX] {
+            let good = message(1, bytes);
+            assert!(complete_long(&good[0], good[1..].iter()));
+            assert!(!complete_long(&good[0], good[1..good.len() - 1].iter()));
+            for (at, bit) in (1..good.len()).flat_map(|at| (0..8 * BASE_BYTES).map(move |bit| (at, bit))) {
+                let mut slots = good.clone();
+                bytemuck::bytes_of_mut(&mut slots[at])[bit / 8] ^= 1 << (bit % 8);
+                assert!(!complete_long(&slots[0], slots[1..].iter()), "bit {bit} of slot {at}");
+            }
         }
     }
 

@@ -1,9 +1,9 @@
 //! Runs that mix the shards of a set: finding the shard of each row, and dividing the rows without expanding them.
 
 use ringfleet_abi::ShardIndex;
-use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 
 use crate::columns::widen;
+use crate::sort::{append_long, columns_before_long};
 use crate::{Column, Run, Sharding};
 
 /// The shard of a key that its set does not have. No shard has this index.
@@ -89,10 +89,15 @@ impl Run {
     /// If it has no such message.
     #[must_use]
     pub fn select_messages(&self, rows: &[u32]) -> Self {
-        // The padding keeps the loads of the last rows fast.
-        let mut bytes = vec![0; rows.len() * self.layout().row_bytes() + PAYLOAD_BYTES_MAX];
+        let mut bytes = columns_before_long(self.layout(), rows.len());
         let mut rest = bytes.as_mut_slice();
         for column in Column::ALL {
+            if column == Column::Payload && self.layout().is_long() {
+                let (payloads, width) = (self.column(column, 0..self.len()), self.layout().width(column));
+                let picked = rows.iter().map(|&row| &payloads[row as usize * width..]);
+                append_long(&mut bytes, self.layout(), rows.len(), picked);
+                break;
+            }
             let (width, into) = (self.layout().width(column), std::mem::take(&mut rest));
             let (into, behind) = into.split_at_mut(rows.len() * width);
             if width > 0 {

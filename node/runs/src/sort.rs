@@ -6,7 +6,7 @@ use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::{Envelope, ShardId, ShardIndex};
 
 use crate::columns::{FIELDS, mask};
-use crate::long::{Shape, append_payload};
+use crate::long::{Shape, append_payload, complete_long};
 use crate::{Base, Block, Buffer, Bundle, Column, Destination, Layout, Run, Sharding, is_simple};
 
 /// The row of each message.
@@ -81,6 +81,23 @@ fn next_row(ends: &mut [u32], group: u32) -> u32 {
 /// Zeroed columns. The padding keeps the loads of the last rows fast.
 fn columns_for(layout: Layout, rows: usize) -> Vec<u8> {
     vec![0; rows * layout.row_bytes() + PAYLOAD_BYTES_MAX]
+}
+
+/// The same, but long payloads are left to [`append_long`], which saves zeroing them first.
+pub(crate) fn columns_before_long(layout: Layout, rows: usize) -> Vec<u8> {
+    if !layout.is_long() {
+        return columns_for(layout, rows);
+    }
+    let mut bytes = Vec::with_capacity(rows * layout.row_bytes() + PAYLOAD_BYTES_MAX);
+    bytes.resize(rows * layout.bytes_before(Column::Payload), 0);
+    bytes
+}
+
+/// Appends the payloads of long rows, and the padding.
+#[inline(always)]
+pub(crate) fn append_long<'a>(bytes: &mut Vec<u8>, layout: Layout, rows: usize, payloads: impl Iterator<Item = &'a [u8]>) {
+    payloads.take(rows).for_each(|payload| bytes.extend_from_slice(&payload[..layout.width(Column::Payload)]));
+    bytes.resize(rows * layout.row_bytes() + PAYLOAD_BYTES_MAX, 0);
 }
 
 fn column_of(bytes: &mut [u8], layout: Layout, rows: usize, column: Column) -> &mut [u8] {
@@ -164,16 +181,16 @@ impl<'a, K: ExactSizeIterator<Item = u64> + Clone, P: Iterator<Item = &'a [u8]>>
         let Self { header, sharding, keys, payloads, first_ask } = self;
         let (rows, numbers) = (keys.len(), first_ask.map_or(0, |_| u32::MAX.into()));
         let layout = Layout::holding([sharding.last_key(), numbers, 0, 0, 0], header.message_len());
-        let (mut bytes, width) = (columns_for(layout, rows), |column| layout.width(column));
+        let (mut bytes, width) = (columns_before_long(layout, rows), |column| layout.width(column));
         scatter(column_of(&mut bytes, layout, rows, Column::Target), width(Column::Target), 0..rows, keys);
         let numbers = u64::from(first_ask.unwrap_or(0))..;
         scatter(column_of(&mut bytes, layout, rows, Column::Sender), width(Column::Sender), 0..rows, numbers);
-        scatter_payloads(
-            column_of(&mut bytes, layout, rows, Column::Payload),
-            width(Column::Payload),
-            0..rows,
-            payloads,
-        );
+        if layout.is_long() {
+            append_long(&mut bytes, layout, rows, payloads);
+        } else {
+            let column = column_of(&mut bytes, layout, rows, Column::Payload);
+            scatter_payloads(column, width(Column::Payload), 0..rows, payloads);
+        }
         bundle(
             bytes,
             Base::of(&header),
@@ -329,7 +346,7 @@ impl Sorter {
         let (mut stretches, mut ends, mut at) = (Vec::<Stretch>::new(), Vec::new(), 0);
         while let Some(first) = slots.get(at) {
             let (shape, message) = (Shape::of(first), slots.get(at..=at + first.slots_after())?);
-            if shape == Shape::Other || !message.is_sorted_by(|previous, next| next.continues(previous)) {
+            if shape == Shape::Other || !complete_long(first, message[1..].iter().copied()) {
                 return None;
             }
             let ((destination, base_key), known) = (destination(at)?, self.groups.len());

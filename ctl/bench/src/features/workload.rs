@@ -19,6 +19,8 @@ const HOUR_MS: u64 = 3_600_000;
 const GAP_MS: u64 = 300_000;
 /// The scorer adds the leaves in single precision. A wrong leaf moves a score by about a hundredth.
 const SCORE_TOLERANCE: f64 = 2e-5;
+/// Trees that are walked level by level together, so that their loads overlap.
+const WALKED_AT_ONCE: usize = 32;
 
 /// Payment `id` is sent by producer `id % producers`, which owns its card. So a card's payments have one order, which is that of time.
 #[derive(Clone, Copy, Debug)]
@@ -104,27 +106,51 @@ impl Received {
 }
 
 /// A tree as XGBoost saves it.
-#[derive(Debug, Deserialize)]
-pub(super) struct Tree {
+#[derive(Deserialize)]
+struct Saved {
     left_children: Vec<i32>,
     right_children: Vec<i32>,
-    split_indices: Vec<usize>,
-    /// At a leaf, its value.
+    split_indices: Vec<u32>,
     split_conditions: Vec<f32>,
 }
 
+#[derive(Debug)]
+struct Node {
+    /// The right one and the left one. A leaf is its own child.
+    children: [u32; 2],
+    feature: u32,
+    /// At a leaf, its value.
+    condition: f32,
+}
+
+#[derive(Debug)]
+pub(super) struct Tree(Vec<Node>);
+
 impl Tree {
     pub(super) fn all_of(model: &Value) -> serde_json::Result<Vec<Self>> {
-        Vec::deserialize(&model["learner"]["gradient_booster"]["model"]["trees"])
+        let tree = |saved: &Saved| {
+            let node = |at: usize| Node {
+                children: [saved.right_children[at], saved.left_children[at]].map(|it| u32::try_from(it).unwrap_or(at as u32)),
+                feature: saved.split_indices[at],
+                condition: saved.split_conditions[at],
+            };
+            Self((0..saved.left_children.len()).map(node).collect())
+        };
+        let trees = Vec::<Saved>::deserialize(&model["learner"]["gradient_booster"]["model"]["trees"])?;
+        Ok(trees.iter().map(tree).collect())
     }
 
-    fn leaf(&self, features: &[f32]) -> f64 {
-        let mut node = 0;
-        while self.left_children[node] >= 0 {
-            let goes_left = features[self.split_indices[node]] < self.split_conditions[node];
-            node = [self.right_children[node], self.left_children[node]][usize::from(goes_left)] as usize;
+    /// The sum of the leaves of at most [`WALKED_AT_ONCE`] trees.
+    fn leaves(trees: &[Self], features: &[f32]) -> f64 {
+        let (mut places, mut has_moved) = ([0_u32; WALKED_AT_ONCE], true);
+        while std::mem::take(&mut has_moved) {
+            for (tree, place) in trees.iter().zip(&mut places) {
+                let node = &tree.0[*place as usize];
+                let next = node.children[usize::from(features[node.feature as usize] < node.condition)];
+                has_moved |= std::mem::replace(place, next) != next;
+            }
         }
-        self.split_conditions[node].into()
+        trees.iter().zip(places).map(|(tree, place)| f64::from(tree.0[place as usize].condition)).sum()
     }
 }
 
@@ -162,7 +188,7 @@ fn result(payment: &Payment, history: &mut VecDeque<(u64, u32, u32)>, trees: &[T
         (km, km_max + 1.0),
     ];
     let features = fractions.map(|(value, scale): (f32, f32)| value / scale);
-    let margin: f64 = trees.iter().map(|tree| tree.leaf(&features)).sum();
+    let margin: f64 = trees.chunks(WALKED_AT_ONCE).map(|trees| Tree::leaves(trees, &features)).sum();
     let score = (1.0 / (1.0 + (-margin).exp())) as f32;
     let parties = payment.merchant ^ payment.terminal ^ payment.device ^ payment.session;
     Scored { id, parties, count, cents_mean, cents_max, km_sum, km_max, score }

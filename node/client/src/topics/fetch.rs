@@ -11,12 +11,14 @@ use ringfleet_link::{Alpn, Connection, Expect, Role};
 use ringfleet_proto::control::MemberView;
 use ringfleet_proto::control::topics::{Entry, Home, Publisher, ReadCall, ReadReply, SEGMENT_SLOTS_MAX, TopicObject};
 use ringfleet_proto::wire::streams::slots;
-use ringfleet_runs::{Forms, Queue};
+use ringfleet_runs::{Forms, Part, Queue};
 
 use super::{Origin, Record};
 use crate::client::Client;
 
 const DIAL_LIMIT: Duration = Duration::from_secs(2);
+/// Slots that stay in the first-level cache.
+const EXPANDED_AT_ONCE: usize = 128;
 
 /// Why an object was not read.
 #[derive(Debug)]
@@ -83,10 +85,10 @@ impl Node {
 
     pub(super) async fn segment(&self, home: &Home, entry: Entry, timeout: Duration) -> Result<Vec<Record>, Miss> {
         let take = |reply, mut body: &[u8]| match reply {
-            ReadReply::Segment(publishers) => records(entry, publishers, slots(body)),
+            ReadReply::Segment(publishers) => records(entry, publishers, &Queue::from_iter(slots(body))),
             ReadReply::PackedSegment(publishers, count) if count as usize <= SEGMENT_SLOTS_MAX => {
                 let messages = Queue::read_blocks(&mut body, count as usize, Forms::Long)?;
-                records(entry, publishers, messages.iter())
+                records(entry, publishers, &messages)
             }
             _ => None,
         };
@@ -98,17 +100,18 @@ impl Node {
     }
 }
 
-/// `None` unless the envelopes are as many messages as the entry says.
-fn records(entry: Entry, publishers: Vec<Publisher>, envelopes: impl Iterator<Item = Envelope>) -> Option<Vec<Record>> {
+/// `None` unless the slots are as many messages as the entry says.
+fn records(entry: Entry, publishers: Vec<Publisher>, messages: &Queue) -> Option<Vec<Record>> {
     let mut sets = BTreeMap::<u16, (Arc<str>, HashMap<u64, Arc<str>>, Arc<Origin>)>::new();
     for Publisher { set, name, key_texts, schema } in publishers {
         let origin = Arc::new(Origin { set: SetId(set), has_texts: !key_texts.is_empty(), schema });
         let texts = key_texts.into_iter().map(|text| (fnv1a64(text.as_bytes()), text.into()));
         sets.insert(set, (name.into(), texts.collect(), origin));
     }
-    let (mut assembler, mut records) = (Box::<Assembler>::default(), Vec::new());
-    for slot in envelopes {
-        let Some((first, payload)) = assembler.push(&slot) else { continue };
+    let (mut assembler, mut scratch) = (Box::<Assembler>::default(), [Envelope::default(); EXPANDED_AT_ONCE]);
+    let mut records = Vec::with_capacity(messages.len().min(entry.segment.messages as usize));
+    let mut take = |slot: &Envelope| {
+        let Some((first, payload)) = assembler.push(slot) else { return Some(()) };
         let (set, texts, origin) = sets.get(&first.from_set)?;
         records.push(Record {
             offset: entry.offset + records.len() as u64,
@@ -120,6 +123,21 @@ fn records(entry: Entry, publishers: Vec<Publisher>, envelopes: impl Iterator<It
             message: payload.to_vec(),
             origin: origin.clone(),
         });
+        Some(())
+    };
+    for part in messages.parts(0..messages.len()) {
+        match part {
+            Part::Plain(slots) => slots.iter().try_for_each(&mut take)?,
+            Part::Packed(run, rows) => {
+                let mut rest = run.slice(rows);
+                while !rest.is_empty() {
+                    let slots = &mut scratch[..rest.len().min(EXPANDED_AT_ONCE)];
+                    rest.expand(slots);
+                    rest.skip(slots.len());
+                    slots.iter().try_for_each(&mut take)?;
+                }
+            }
+        }
     }
     (records.len() == entry.segment.messages as usize).then_some(records)
 }

@@ -245,7 +245,12 @@ impl TopicReader {
         let reads: Vec<_> = wanted.into_iter().map(|entry| node.segment(home, entry, limit)).collect();
         for read in join_all(reads).await {
             match read {
-                Ok(records) => self.fetched.extend(records.into_iter().filter(|record| record.offset >= offset)),
+                // Only the first segment may begin before the offset.
+                Ok(records) if self.fetched.is_empty() => {
+                    self.fetched = records.into();
+                    self.fetched.drain(..self.fetched.partition_point(|record| record.offset < offset));
+                }
+                Ok(records) => self.fetched.extend(records),
                 Err(miss) if self.fetched.is_empty() => return Err(miss),
                 // The next fetch begins there.
                 Err(_) => break,

@@ -16,6 +16,7 @@ use ringfleet_actor::{Ctx, Fault, Target, TypeDescriptor, Width};
 
 use super::answer::Origin;
 use super::compound::is_compound;
+use super::long::begins_stretch;
 use super::round::BATCHES_NS_MAX;
 use super::{Core, NS_PER_MS, Outbox, slots_of};
 use crate::arena::{Header, SlotRef};
@@ -27,12 +28,15 @@ use crate::timers::Timer;
 /// How many messages ahead an actor is fetched from memory. A handling takes 30 to 60 ns and memory 100 to 200, so
 /// eight are enough; sixteen and thirty-two were no faster. Staging one for each handled was a third faster than
 /// staging sixteen at once: a burst of fetches fills the processor's miss buffers and then stands still.
-const AHEAD: u32 = 8;
+pub(super) const AHEAD: u32 = 8;
 
 /// From so many shards on, their own fields do not stay in the cache, and finding an actor is a chain of three misses.
-const COLD_SHARDS_MIN: usize = 512;
+pub(super) const COLD_SHARDS_MIN: usize = 512;
 /// Those chains are followed for so many messages in one short loop, in which the processor overlaps them.
-const WARMED_AT_ONCE: u32 = 32;
+pub(super) const WARMED_AT_ONCE: u32 = 32;
+/// The most of a state that is fetched ahead of a long message.
+const FETCHED_BYTES_MAX: usize = 1024;
+const LINE_BYTES: usize = 64;
 
 /// In the own lane this flag marks a fired timer; it is the next of `fired`.
 const FIRED: Flags = Flags::SPARE;
@@ -56,6 +60,19 @@ pub(super) struct Staged {
 }
 
 pub(super) const NOTHING: Staged = Staged { slot: None, ty: None, is_gate_open: false, folds: false };
+
+impl Staged {
+    /// Fetches the further lines of the state too.
+    #[inline(always)]
+    pub(super) fn with_whole_state(self) -> Self {
+        if let (Some(slot), Some(ty)) = (self.slot, self.ty) {
+            for at in (LINE_BYTES..ty.state_bytes.min(FETCHED_BYTES_MAX)).step_by(LINE_BYTES) {
+                prefetch(slot.state.as_ptr().wrapping_add(at));
+            }
+        }
+        self
+    }
+}
 
 /// Hints the processor to fetch a line that will be written.
 #[inline(always)]
@@ -103,6 +120,9 @@ impl Core {
             if taken < count {
                 taken = self.take_bulk(input, taken, count, is_ingress);
             }
+            if taken < count {
+                taken = self.take_long(input, taken, count, is_ingress);
+            }
             if taken == staged_end || taken >= count || self.out.is_overdrawn() {
                 break;
             }
@@ -113,7 +133,7 @@ impl Core {
         taken
     }
 
-    /// The part of [`Core::run`] from slot `first` up to a bulk message, whose slots need no staging. Returns where it has ended.
+    /// The part of [`Core::run`] from slot `first` up to a bulk message or a stretch of long ones. Returns where it has ended.
     #[inline(always)]
     fn run_staged(
         &mut self,
@@ -154,7 +174,7 @@ impl Core {
             }
             let envelope = input.peek_ref(at);
             if is_compound(envelope) {
-                if envelope.is_bulk() {
+                if envelope.is_bulk() || begins_stretch(input, at, count) {
                     break;
                 }
                 if self.folds.any() {
@@ -239,7 +259,7 @@ impl Core {
 
     /// Fetches the shards of these slots, and their lists of blocks.
     #[inline(never)]
-    fn warm_shards(&self, input: &Consumer<HeapRing>, slots: Range<u32>) {
+    pub(super) fn warm_shards(&self, input: &Consumer<HeapRing>, slots: impl Iterator<Item = u32>) {
         for envelope in slots.map(|at| input.peek_ref(at)) {
             if let Some(entry) = self.sets.get(envelope.to_set)
                 && let Some(index) = entry.map.shard_of(envelope.to_key)
@@ -252,7 +272,7 @@ impl Core {
 
     /// Fetches the table entry that finding the actor will read.
     #[inline(always)]
-    fn stage_table(&self, envelope: &Envelope) {
+    pub(super) fn stage_table(&self, envelope: &Envelope) {
         if !envelope.is_continuation()
             && let Some(entry) = self.sets.get(envelope.to_set)
             && entry.map.is_hashed()
@@ -296,7 +316,7 @@ impl Core {
     }
 
     #[inline(always)]
-    fn is_surely_admitted(&self, envelope: &Envelope, staged: Staged) -> bool {
+    pub(super) fn is_surely_admitted(&self, envelope: &Envelope, staged: Staged) -> bool {
         staged.is_gate_open & !self.has_closed_gate & (envelope.hlc <= self.hlc_max)
     }
 

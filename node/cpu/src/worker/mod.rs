@@ -60,6 +60,7 @@ mod execute;
 mod expiry;
 mod fold;
 mod hand_back;
+mod long;
 mod lull;
 mod operation;
 mod quota;
