@@ -126,7 +126,7 @@ impl DeadRows {
     pub fn note(&mut self, rows: &Rows, first_position: u64, places: Places) {
         self.look();
         if !rows.is_empty() {
-            self.recent.push(Batch { first_position, keys: rows.iter().map(|(key, _)| key).collect(), places });
+            self.recent.push(Batch { first_position, keys: rows.keys().to_vec(), places });
         }
     }
 

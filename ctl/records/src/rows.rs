@@ -122,6 +122,12 @@ impl Rows {
         starts.zip(&self.text_ends).map(|(start, &end)| &self.texts[start..end])
     }
 
+    /// The key of each row.
+    #[must_use]
+    pub fn keys(&self) -> &[u64] {
+        &self.keys
+    }
+
     /// All payloads, one after another.
     #[must_use]
     pub fn payloads(&self) -> &[u8] {

@@ -119,7 +119,11 @@ impl Queue {
         for part in parts {
             match part {
                 Part::Plain(plain) => slots.extend_from_slice(plain),
-                Part::Packed(run, rows) if rows.len() >= COPY_MIN && !slots.is_empty() && can_copy(run, &rows, may_be_long) => break,
+                Part::Packed(run, rows)
+                    if rows.len() >= COPY_MIN && !slots.is_empty() && can_copy(run, &rows, may_be_long) =>
+                {
+                    break;
+                }
                 Part::Packed(run, rows) if may_be_long => {
                     let start = slots.len();
                     slots.resize(start + rows.len(), Envelope::default());

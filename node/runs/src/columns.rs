@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use bytemuck::{Pod, Zeroable};
 use ringfleet_abi::envelope::{FLAGS_SHIFT, LEN_MASK};
-use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
+use ringfleet_abi::limits::{MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use ringfleet_abi::{Envelope, Flags};
 
 use crate::long::{begins_long, continuation_bits};
@@ -25,6 +25,15 @@ pub(crate) const FIELDS: usize = 5;
 const WIDTHS: [usize; 4] = [0, 2, 4, 8];
 /// The length of a payload that a long layout states. Its base has the real one.
 const LONG: u16 = 63;
+/// For each stride of a long row, 2^64 divided by it and rounded up. A product with that divides any number below 2^60 exactly.
+const RECIPROCALS: [u64; MESSAGE_BYTES_MAX / PAYLOAD_BYTES_MAX + 1] = {
+    let (mut reciprocals, mut stride) = ([0; MESSAGE_BYTES_MAX / PAYLOAD_BYTES_MAX + 1], 2);
+    while stride < reciprocals.len() {
+        reciprocals[stride] = u64::MAX / stride as u64 + 1;
+        stride += 1;
+    }
+    reciprocals
+};
 
 pub(crate) type Fields = [u64; FIELDS];
 type Payload = [u64; PAYLOAD_BYTES_MAX / 8];
@@ -173,7 +182,11 @@ impl Layout {
     /// The row of a slot, and which of the row's slots it is.
     #[inline(always)]
     pub(crate) fn locate(self, slot: usize) -> (usize, usize) {
-        if self.is_long() { (slot / self.stride(), slot % self.stride()) } else { (slot, 0) }
+        if !self.is_long() {
+            return (slot, 0);
+        }
+        let row = ((slot as u128 * u128::from(RECIPROCALS[self.stride()])) >> 64) as usize;
+        (row, slot - row * self.stride())
     }
 
     /// The rows that have these slots.
@@ -332,7 +345,7 @@ impl<'a> Block<'a> {
     /// inside a row.
     #[must_use]
     pub fn split_columns(bytes: &'a [u8], base: Base, layout: Layout, slots: usize) -> Option<(Self, &'a [u8])> {
-        let (rows, 0) = layout.locate(slots) else { return None };
+        let (rows, 0) = layout.locate(u32::try_from(slots).ok()? as usize) else { return None };
         Some((Self { base, layout, rows, bytes }, bytes.get(rows.checked_mul(layout.row_bytes())?..)?))
     }
 
@@ -498,6 +511,15 @@ mod tests {
             let summary = round_trip(&tells, &[]);
             assert_eq!(summary.layout.row_bytes(), 8 + key_bytes, "keys {span} apart");
             assert!(summary.is_simple && !summary.may_ask);
+        }
+    }
+
+    #[test]
+    fn a_slot_is_located_as_a_division_would() {
+        for layout in (0..=MESSAGE_BYTES_MAX).map(|bytes| Layout::holding([0; FIELDS], bytes)) {
+            for slot in (0..40).chain(u32::MAX as usize - 40..=u32::MAX as usize) {
+                assert_eq!(layout.locate(slot), (slot / layout.stride(), slot % layout.stride()));
+            }
         }
     }
 

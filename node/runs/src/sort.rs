@@ -95,7 +95,12 @@ pub(crate) fn columns_before_long(layout: Layout, rows: usize) -> Vec<u8> {
 
 /// Appends the payloads of long rows, and the padding.
 #[inline(always)]
-pub(crate) fn append_long<'a>(bytes: &mut Vec<u8>, layout: Layout, rows: usize, payloads: impl Iterator<Item = &'a [u8]>) {
+pub(crate) fn append_long<'a>(
+    bytes: &mut Vec<u8>,
+    layout: Layout,
+    rows: usize,
+    payloads: impl Iterator<Item = &'a [u8]>,
+) {
     payloads.take(rows).for_each(|payload| bytes.extend_from_slice(&payload[..layout.width(Column::Payload)]));
     bytes.resize(rows * layout.row_bytes() + PAYLOAD_BYTES_MAX, 0);
 }

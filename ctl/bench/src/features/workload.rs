@@ -130,7 +130,8 @@ impl Tree {
     pub(super) fn all_of(model: &Value) -> serde_json::Result<Vec<Self>> {
         let tree = |saved: &Saved| {
             let node = |at: usize| Node {
-                children: [saved.right_children[at], saved.left_children[at]].map(|it| u32::try_from(it).unwrap_or(at as u32)),
+                children: [saved.right_children[at], saved.left_children[at]]
+                    .map(|it| u32::try_from(it).unwrap_or(at as u32)),
                 feature: saved.split_indices[at],
                 condition: saved.split_conditions[at],
             };

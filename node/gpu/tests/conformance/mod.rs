@@ -209,6 +209,24 @@ fn a_long_message_is_acknowledged_rejected_and_refused_as_a_whole() {
     }
 }
 
+/// A CPU worker takes many long messages of one length in a loop of their own.
+#[test]
+fn a_broken_or_refused_message_among_many_long_ones_leaves_the_others_in_order() {
+    for mut rig in rigs_with(CpuDeviceConfig::DEFAULT) {
+        let set = rig.deploy("test.scribe", KeySpace::Hashed, 1, 1);
+        let mut slots = Vec::from_iter((0..60).flat_map(|number| set.tell(1 + u64::from(number == 45), &note(number))));
+        slots[41] = set.tell(1, &Blob { words: [9; 64] })[14];
+        let base = rig.pushed;
+        let out = rig.run(&slots, 2 * 58);
+        assert_eq!(
+            verdicts(&out, base),
+            [(Verdict::BadMessage, 40), (Verdict::BadMessage, 41), (Verdict::ShardFull, 90)]
+        );
+        let handled = (0..60).filter(|number| ![20, 45].contains(number));
+        assert_eq!(rig.digests(set), [(1, digest(handled.flat_map(|number| [number, 7])))].into());
+    }
+}
+
 /// A shard has more actors than a batch has room for.
 #[test]
 fn a_clients_broadcast_reaches_every_active_actor_once_between_its_other_messages() {
