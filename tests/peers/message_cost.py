@@ -27,9 +27,11 @@ ROWS = {
 }
 DEFAULT_ROWS = ["tells", "batched-asks", "link"]
 # All that the agent's loop does. Release 3a53b0fc has only the second function, which lacks the snapshots for metrics.
-LOOP = ["ringfleet_node::agent::Agent::work", "ringfleet_node::agent::Agent::turn"]
+LOOP = ["<?ringfleet_node::agent::Agent>?::work", "<?ringfleet_node::agent::Agent>?::turn"]
 ACTORS = 100_000
 WARM_MESSAGES = 200_000
+# Callgrind translates all code again when it begins to count.
+SETTLE_SECONDS = 2
 RATIO_MAX = 1.5
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -80,13 +82,13 @@ def nodes_of(parent: int) -> list[Node]:
     return nodes
 
 
-def command(pid: int, word: str) -> None:
-    subprocess.run(["vgdb", f"--pid={pid}", word], check=True, capture_output=True, timeout=60)
+def command(pid: int, *words: str) -> None:
+    subprocess.run(["vgdb", f"--pid={pid}", *words], check=True, capture_output=True, timeout=60)
 
 
 def inclusive(profile: str, function: str) -> int:
-    """The instructions of all calls of a function."""
-    calls = re.findall(rf"^cfn={re.escape(function)}\ncalls=.*\n\S+ (\d+)", profile, re.MULTILINE)
+    """The instructions of all calls of the function that matches a pattern."""
+    calls = re.findall(rf"^cfn={function}\ncalls=.*\n\S+ (\d+)", profile, re.MULTILINE)
     return sum(map(int, calls))
 
 
@@ -112,7 +114,7 @@ def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> Co
         while messages() < total:
             if time.monotonic() > deadline:
                 raise SystemExit(f"{row} has not begun within ten minutes")
-            time.sleep(0.5)
+            time.sleep(0.2)
         return time.monotonic()
 
     # Every actor is asked once before the load begins, and channels join their trunks during the first messages.
@@ -121,6 +123,8 @@ def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> Co
     wait_for(asked + WARM_MESSAGES)
 
     def of_process(pid: int) -> Cost:
+        command(pid, "instrumentation", "on")
+        time.sleep(SETTLE_SECONDS)
         first = messages()
         command(pid, "zero")
         time.sleep(options.seconds)
@@ -128,6 +132,7 @@ def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> Co
         if time.monotonic() + 1 > started + options.seconds + options.warm_up:
             raise SystemExit(f"{row} may have ended while it was counted; raise --warm-up")
         cost = dump(pid, folder)
+        command(pid, "instrumentation", "off")
         if pid != bench and not cost.loop:
             raise SystemExit("the profile lacks the agent's loop; use a binary that is not stripped")
         return Cost(cost.total / (last - first), cost.loop / (last - first))
@@ -139,7 +144,7 @@ def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> Co
 
 def measure(options: argparse.Namespace, shards: int, folder: Path) -> dict[str, Cost]:
     """One run of `bench cluster`, which checks the counts of its rows."""
-    callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={folder}/%p"]
+    callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", "--instr-atstart=no", f"--callgrind-out-file={folder}/%p"]
     children = ["--compress-strings=no", "--trace-children=yes", "--trace-children-skip-by-arg=coordinator"]
     bench = [options.binary, "bench", "cluster", "--rows", ",".join(options.rows), "--shards", str(shards), "--actors", str(ACTORS)]
     times = ["--duration", f"{options.seconds + options.warm_up}s", "--timeout", "10m"]
