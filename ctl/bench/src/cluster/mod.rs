@@ -38,6 +38,9 @@ pub struct ClusterArgs {
     /// Rows to measure. Their baselines are measured too [default: all].
     #[arg(long, value_name = "LIST", value_enum, value_delimiter = ',')]
     rows: Vec<Kind>,
+    /// Leave out the baselines that `--rows` does not name.
+    #[arg(long, requires = "rows")]
+    no_baselines: bool,
     /// Devices of the node: auto (a GPU if there is one), or a list as for `node --devices`.
     #[arg(long, value_name = "LIST", default_value = "cpu:2")]
     devices: String,
@@ -106,8 +109,9 @@ pub async fn run(app: &App, args: &ClusterArgs) -> CtlResult {
     let link_devices = args.link_devices.clone().unwrap_or_else(|| format!("cpu:{}", cores.div_ceil(4)));
     let (devices, link_devices) = (choose(&args.devices, 1)?, choose(&link_devices, 2)?);
     let against = args.against.as_deref().map(|against| choose(against, 1)).transpose()?;
-    let kinds = Kind::with_baselines(&args.rows);
+    let mut kinds = Kind::with_baselines(&args.rows);
     let ranking = kinds.contains(&Kind::PagerankSerial).then(|| Ranking::new(args.graph, args.edges));
+    kinds.retain(|kind| !args.no_baselines || args.rows.contains(kind));
     let bench = Bench { env: &app.env, args, kinds, ranking };
 
     let (mut rows, mut others) = (bench.without_cluster(cores).await, Vec::new());

@@ -4,7 +4,7 @@
 //! grow for a moment, as in Nagle's algorithm. Asks and a few tells never wait, and nothing waits for an idle cluster.
 //!
 //! Without trunks, each shard of a set gets a run of every batch. So a stream to such a set is taken at intervals that grow with its
-//! shards, unless a flush waits.
+//! shards, unless a flush waits. While half the window is in flight, the cluster has work enough, and the stream waits for longer runs.
 
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ const MEAN_RUN_APART: usize = 32;
 const INTERVAL_PER_SHARD: Duration = Duration::from_micros(16);
 /// Or after this long.
 const INTERVAL_MAX: Duration = Duration::from_millis(20);
+/// The longest interval while half the window is in flight.
+const INTERVAL_BACKLOGGED: Duration = Duration::from_millis(100);
 
 /// Tells at the end of the queue, to a set whose many shards share no trunk.
 #[derive(Clone, Copy, Debug)]
@@ -66,8 +68,13 @@ impl Linger {
 
     fn until_interval(&self, now: Instant, load: Load) -> Option<Instant> {
         let Apart { messages, shards } = load.apart?;
-        let until = self.streamed_at? + INTERVAL_MAX.min(INTERVAL_PER_SHARD * u32::from(shards));
-        let is_short = messages < SORTED_MAX.min(MEAN_RUN_APART * usize::from(shards)) && load.queued < load.window / 2;
+        let (interval, enough, queued_max) = if load.in_flight >= load.window / 2 {
+            (INTERVAL_BACKLOGGED, MEAN_RUN_ENOUGH * usize::from(shards), load.window / 4)
+        } else {
+            let interval = INTERVAL_MAX.min(INTERVAL_PER_SHARD * u32::from(shards));
+            (interval, SORTED_MAX.min(MEAN_RUN_APART * usize::from(shards)), load.window / 2)
+        };
+        let (until, is_short) = (self.streamed_at? + interval, messages < enough && load.queued < queued_max);
         (is_short && !load.is_urgent && now < until).then_some(until)
     }
 
@@ -122,6 +129,25 @@ mod tests {
         assert_eq!(after(stream, 6, Load { is_urgent: true, ..stream }), None, "an ask");
         assert_eq!(after(stream, 6, Load { window: 8192, ..stream }), None, "the window is half full");
         assert_eq!(after(Load { queued: 100, ..stream }, 6, stream), None, "after a few messages");
+    }
+
+    #[test]
+    fn a_stream_behind_half_a_window_waits_for_a_quarter_of_it() {
+        let load = |in_flight, queued: u64, shards| {
+            let apart = Some(Apart { messages: queued as usize, shards });
+            Load { window: 256 << 10, in_flight, queued, apart, ..BUSY }
+        };
+        let after = |ms, next| {
+            let mut linger = Linger::default();
+            assert_eq!(linger.until(at(5), load(0, 4096, 1000)), None, "the first batch");
+            linger.until(at(ms), next)
+        };
+        let behind = load(128 << 10, 40_000, 1000);
+        assert_eq!([6, 104, 105].map(|ms| after(ms, behind)), [Some(at(105)), Some(at(105)), None]);
+        assert_eq!(after(6, load(128 << 10, 64 << 10, 1000)), None, "a quarter of the window waits");
+        assert_eq!(after(6, load(128 << 10, 40_000, 256)), None, "the runs are long enough");
+        assert_eq!(after(6, load(100_000, 40_000, 1000)), None, "the cluster has caught up");
+        assert_eq!(after(6, Load { is_urgent: true, ..behind }), None, "an ask");
     }
 
     #[test]

@@ -16,6 +16,9 @@ use super::ProducerError;
 use super::progress::Progress;
 use crate::session::Shared;
 
+/// A channel keeps room for so many marks, so that its next run need not allocate.
+const MARKS_KEPT: usize = 128;
+
 /// The marks of one shard's channel. It never breaks and has no asks, so the n-th slot that is sent has sequence number n.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Channel {
@@ -27,7 +30,9 @@ pub(crate) struct Channel {
 impl Channel {
     #[inline]
     pub(super) fn push(&mut self, mark: Mark, slots: usize) {
-        self.marks.extend(std::iter::repeat_n(mark, slots));
+        for _ in 0..slots {
+            self.marks.push_back(mark);
+        }
     }
 
     /// The sequence number of the last slot.
@@ -45,7 +50,7 @@ impl Channel {
         self.marks.drain(..count);
         self.dropped += count as u64;
         if self.marks.len() < self.marks.capacity() / 8 {
-            self.marks.shrink_to(2 * self.marks.len());
+            self.marks.shrink_to(MARKS_KEPT.max(2 * self.marks.len()));
         }
     }
 

@@ -26,6 +26,7 @@ use ringfleet_abi::{ActorKey, SetId};
 use ringfleet_actor::{Accepts, AnyMessage};
 use ringfleet_proto::producer::{Positions, partitions_max};
 use ringfleet_proto::wire::producers::mark;
+use ringfleet_runs::Sharding;
 
 pub use self::error::ProducerError;
 use self::ledger::Ledger;
@@ -339,6 +340,7 @@ impl Producer {
         let partition = self.partitions.entry(number).or_default();
         let counted = self.ledger.partitions.entry(number).or_default();
         let (mut feed, mut count) = (shared.feed(), 0);
+        let (set, sharding) = (feed.set, Sharding::new(route.keys, route.shards));
         let mut tells = Vec::with_capacity(records.len().min(SORTED_MAX));
         for record in records.iter().take(SORTED_MAX) {
             if room == 0 {
@@ -346,13 +348,13 @@ impl Producer {
             }
             assert!(record.position >= partition.next, "C3: a shard would drop a record that is out of order");
             (count, partition.next) = (count + 1, record.position + 1);
-            let shard = usize::from(route.keys.shard_of(route.shards, record.key).unwrap_or_default().0);
+            let shard = usize::from(sharding.shard_of(record.key).unwrap_or_default().0);
             let is_needed = partition.applied.get(shard).is_none_or(|&next| record.position >= next);
             counted.take(record.position, is_needed);
             if is_needed {
                 let slots = slots_for_payload(record.payload);
                 feed.channels[shard].push(mark(number, record.position), slots);
-                tells.push(record.tell(feed.set));
+                tells.push(record.tell(set));
                 room = room.saturating_sub(slots as u64);
             }
         }
