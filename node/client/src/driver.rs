@@ -191,6 +191,8 @@ struct Driver {
     replies: Vec<Envelope>,
     /// The buffer of the next frame.
     frame: Vec<u8>,
+    /// How many inputs it has handled.
+    inputs: u64,
     is_expired: bool,
 }
 
@@ -267,6 +269,7 @@ async fn drive(shared: Arc<Shared>, dialler: Dialler, coordinators: Coordinators
         buffers: Meter::default(),
         replies: Vec::new(),
         frame: Vec::new(),
+        inputs: 0,
         is_expired: false,
     };
     // Dropped before the driver: an ask that ends with the driver finds the reason.
@@ -651,6 +654,7 @@ impl Driver {
     }
 
     fn handle_input(&mut self, now: Now, input: Input) {
+        self.inputs += 1;
         match input {
             Input::Directory(directory) => self.adopt(now, &directory),
             Input::Expired => {

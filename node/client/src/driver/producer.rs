@@ -19,6 +19,8 @@ use crate::producer::feed::{Feed, Step};
 
 /// Between two looks at a round's shards.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The same while no frame, link or directory has come, when only a repeat can be due.
+const QUIET_LOOK_EVERY: Duration = Duration::from_millis(250);
 /// A request is repeated after this long, because a node drops the answers that wait for a journal which it gives up.
 const REPEAT_AFTER: Duration = Duration::from_secs(2);
 /// Unanswered requests. At the bound the other shards wait (C9).
@@ -66,16 +68,21 @@ impl Driver {
             feed.group(directory)?;
         }
         let Some(round) = &mut feed.round else { return Ok(None) };
-        if now < round.look_at {
-            return Ok(Some(round.look_at));
+        if let Some((at, inputs)) = round.last_look {
+            let due = at + if inputs == self.inputs { QUIET_LOOK_EVERY } else { LOOK_EVERY };
+            if now < due {
+                return Ok(Some(due));
+            }
         }
-        round.look_at = now + LOOK_EVERY;
+        round.last_look = Some((now, self.inputs));
         let mut sent = round.steps.iter().filter(|(_, step)| matches!(step, Step::Sent(..))).count();
         for (index, ((after, step), channel)) in (0..).zip(round.steps.iter_mut().zip(&mut feed.channels)) {
             let shard = ShardId::new(feed.set, ShardIndex(index));
-            channel.acknowledge(self.acknowledged(shard));
-            if matches!(step, Step::Answered(_)) || self.acknowledged(shard) < *after {
-                continue;
+            match step {
+                Step::Answered(_) => continue,
+                Step::Unsent if sent >= REQUESTS_MAX || self.acknowledged(shard) < *after => continue,
+                Step::Unsent => channel.acknowledge(self.acknowledged(shard)),
+                Step::Sent(..) => {}
             }
             let Some(place) = self.place_of(directory, shard) else {
                 self.outbound.owner(shard).into_iter().for_each(|(_, owner)| self.want(owner));
@@ -84,7 +91,6 @@ impl Driver {
             let epoch = Epoch(place.epoch);
             match *step {
                 Step::Sent(to, link, at) if (to, link) == (epoch, place.link) && now < at + REPEAT_AFTER => continue,
-                Step::Unsent if sent >= REQUESTS_MAX => continue,
                 Step::Unsent => sent += 1,
                 _ => {}
             }
@@ -93,7 +99,7 @@ impl Driver {
             link.request(Request { id: round.id, shard, epoch, verb: round.verb, entry: round.entry.clone() }.encode());
             *step = Step::Sent(epoch, place.link, now);
         }
-        Ok(Some(round.look_at))
+        Ok(Some(now + QUIET_LOOK_EVERY))
     }
 
     /// Any answer counts, also a late one of an earlier residence: the shard has moved with what it says, or recovered it from the journal.

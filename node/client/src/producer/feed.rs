@@ -85,7 +85,8 @@ pub(crate) struct Round {
     /// By shard: the sequence number that must be acknowledged before the request leaves, and its state.
     pub(crate) steps: Vec<(u64, Step)>,
     pub(crate) unanswered: usize,
-    pub(crate) look_at: Instant,
+    /// When the driver last went through the steps, and how many inputs it had handled by then.
+    pub(crate) last_look: Option<(Instant, u64)>,
     pub(crate) done: oneshot::Sender<Vec<Response>>,
 }
 
@@ -183,7 +184,7 @@ impl Shared {
             feed.last_round += 1;
             let (id, unanswered) = (feed.last_round, after.len());
             let steps = after.into_iter().map(|seq| (seq, Step::Unsent)).collect();
-            feed.round = Some(Round { id, verb, entry, steps, unanswered, look_at: Instant::ZERO, done });
+            feed.round = Some(Round { id, verb, entry, steps, unanswered, last_look: None, done });
         }
         // After the round is there: a session that ends later drops it.
         self.check_producer()?;
