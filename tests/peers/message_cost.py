@@ -147,9 +147,9 @@ def measure(options: argparse.Namespace, shards: int, folder: Path) -> dict[str,
     callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", "--instr-atstart=no", f"--callgrind-out-file={folder}/%p"]
     children = ["--compress-strings=no", "--trace-children=yes", "--trace-children-skip-by-arg=coordinator"]
     bench = [options.binary, "bench", "cluster", "--rows", ",".join(options.rows), "--shards", str(shards), "--actors", str(ACTORS)]
-    times = ["--duration", f"{options.seconds + options.warm_up}s", "--timeout", "10m"]
+    flags = ["--no-baselines", "--duration", f"{options.seconds + options.warm_up}s", "--timeout", "10m"]
     figures = {}
-    command = callgrind + children + bench + times
+    command = callgrind + children + bench + flags
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, start_new_session=True) as process:
         try:
             for line in process.stderr or ():
@@ -171,8 +171,8 @@ def arguments(words: list[str]) -> argparse.Namespace:
     parser.add_argument("binary", help="a release build of ringfleet")
     parser.add_argument("--rows", nargs="+", choices=ROWS, default=DEFAULT_ROWS)
     parser.add_argument("--shards", nargs="+", type=int, default=[8, 4096], help="each is compared with the first")
-    parser.add_argument("--seconds", type=int, default=4, help="how long each row is counted")
-    parser.add_argument("--warm-up", type=int, default=14, help="seconds that each row runs longer than that")
+    parser.add_argument("--seconds", type=int, default=10, help="how long each row is counted")
+    parser.add_argument("--warm-up", type=int, default=10, help="seconds that each row runs longer than that")
     parser.add_argument("--keep", type=Path, help="a folder that keeps callgrind's profiles")
     return parser.parse_args(words)
 
