@@ -394,7 +394,7 @@ class Connection:
             key: The column of the keys, or a list of several. A named pandas index counts as a column.
             key_form: Whether a key such as "007" is a number ("u64") or "text". "auto" refuses it as ambiguous.
             reply: The messages whose columns the result has even if no row gets one.
-            timeout: Seconds for each part of 4,096 to 65,536 rows. The rows after a part that times out are not sent.
+            timeout: Seconds for each part of 4,096 to 262,144 rows. The rows after a part that times out are not sent.
             **options: The [options for reading rows][ringfleet._reading.ReadOptions].
 
         Returns:

@@ -16,8 +16,8 @@ use crate::error::{Error, Kind, Result};
 use crate::pending::env;
 use crate::reading::{CHUNK_ROWS, Chunks, Input};
 
-/// Parts grow from one chunk to this, while they are answered in a small share of the timeout.
-const PART_ROWS_MAX: usize = 16 * CHUNK_ROWS;
+/// Parts grow from one chunk to the session's window, while they are answered in a small share of the timeout.
+const PART_ROWS_MAX: usize = 64 * CHUNK_ROWS;
 const TIMEOUT_SHARE: u32 = 16;
 
 /// All rows, so that a bad one is found before any takes effect. Warnings follow.
