@@ -94,6 +94,7 @@ impl Field {
                 let value = text.parse::<f64>().ok().filter(|value| value.is_finite());
                 value.map(|value| bytes.copy_from_slice(&value.to_le_bytes())).is_some()
             }
+            Scalar::I64 => text.parse().map(|value: i64| bytes.copy_from_slice(&value.to_le_bytes())).is_ok(),
             _ => {
                 text.parse().is_ok_and(|it: i64| put_integer(scalar, (it < 0, it.unsigned_abs().into()), bytes).is_ok())
             }

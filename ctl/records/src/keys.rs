@@ -193,6 +193,13 @@ impl Keys {
         punctuation: Punctuation,
     ) -> Result<(u64, Option<Cow<'a, str>>), Error> {
         if !self.has_texts() {
+            if let Cell::Text(text) = cell
+                && self.form != KeyForm::Text
+                && self.syntax == Syntax::Plain
+                && let Some(key) = decimal(text)
+            {
+                return Ok((self.check(key, cell)?, None));
+            }
             return Ok((self.of_number_cell(cell, punctuation)?, None));
         }
         let read = match self.form {

@@ -41,6 +41,9 @@ impl Syntax {
 
     #[inline]
     fn cell<'a>(&self, column: usize, raw: &'a str, is_quoted: bool) -> Cell<'a> {
+        if matches!(raw.as_bytes(), [b'0'..=b'9', .., b'0'..=b'9']) {
+            return Cell::Text(Cow::Borrowed(raw));
+        }
         let mut text = raw;
         if !is_quoted {
             text = text.trim();

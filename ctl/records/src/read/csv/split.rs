@@ -27,6 +27,13 @@ pub(super) fn last_row_end(text: &[u8], delimiter: u8) -> Option<usize> {
     outside.and_then(|from| last_break(from, text.len())).or(end)
 }
 
+/// The high bit of each byte of `word` that equals `byte`.
+fn matching_bytes(word: u64, byte: u8) -> u64 {
+    const LOW_BITS: u64 = u64::from_le_bytes([0x7f; 8]);
+    let different = word ^ u64::from_le_bytes([byte; 8]);
+    !(((different & LOW_BITS) + LOW_BITS) | different | LOW_BITS)
+}
+
 /// A line without quotes that has a cell for each column.
 struct Line<'a> {
     syntax: &'a Syntax,
@@ -39,11 +46,18 @@ impl Line<'_> {
     /// `false` if the line has another number of cells, or may be a filler.
     fn split(&mut self) -> bool {
         let (header, last) = (&self.syntax.header, self.starts.len() - 1);
-        let mut cells = 1;
+        let (mut cells, (words, rest)) = (1, self.text.as_bytes().as_chunks::<8>());
+        for (number, word) in words.iter().enumerate() {
+            let mut found = matching_bytes(u64::from_le_bytes(*word), header.delimiter);
+            while found != 0 {
+                self.starts[cells.min(last)] = 8 * number + found.trailing_zeros() as usize / 8 + 1;
+                (cells, found) = (cells + 1, found & (found - 1));
+            }
+        }
         // Without a branch, which the lengths of the cells would make unpredictable.
-        for (at, byte) in self.text.bytes().enumerate() {
-            self.starts[cells.min(last)] = at + 1;
-            cells += usize::from(byte == header.delimiter);
+        for (at, byte) in rest.iter().enumerate() {
+            self.starts[cells.min(last)] = 8 * words.len() + at + 1;
+            cells += usize::from(*byte == header.delimiter);
         }
         self.starts[last] = self.text.len() + 1;
         let is_data = |first: &str| match first.bytes().next() {
