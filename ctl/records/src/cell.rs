@@ -98,7 +98,7 @@ impl<'a> Cell<'a> {
     /// Whether it is or contains Debezium's placeholder. In an array of integers, that is its bytes.
     pub(crate) fn is_unavailable(&self) -> bool {
         match self {
-            Self::Text(text) => UNAVAILABLE.iter().any(|it| *it == &**text),
+            Self::Text(text) => UNAVAILABLE.contains(&&**text),
             Self::Nested(_) => self.opened().is_unavailable(),
             Self::Map(entries) => entries.iter().any(|(_, value)| value.is_unavailable()),
             Self::List(items) => {
