@@ -66,6 +66,8 @@ pub(crate) const TRUNK_LAG_ROWS: u64 = 8 << 10;
 pub(crate) const TRUNK_LAG_MS_MAX: u64 = 250;
 /// A link waits for a crowded worker until other workers have been idle for about this long, a third of the time or more.
 pub(crate) const TRUNK_STARVED_MS: u64 = 30;
+/// [`TRUNK_LAG_MS`] and [`TRUNK_STARVED_MS`] count once for each so many channels of a trunk. Detaching that many takes about as long.
+pub(crate) const TRUNK_PATIENCE_CHANNELS: usize = 1024;
 /// A trunk ends when nothing has come in it for this long.
 pub(crate) const TRUNK_IDLE_MS: u64 = 10_000;
 

@@ -76,7 +76,9 @@ impl TrunkHandler<'_> {
             } else {
                 entry.starved_ns.saturating_sub(CHECK_INTERVAL_NS / 2)
             };
-            if entry.starved_ns >= TRUNK_STARVED_MS * NS_PER_MS {
+            let own = self.trunks.iter().filter(|(_, trunk)| trunk.sender == source);
+            let patience = own.map(|(_, trunk)| trunk.patience()).max().unwrap_or(1);
+            if entry.starved_ns >= patience * TRUNK_STARVED_MS * NS_PER_MS {
                 self.detach_workers(Notice::Busy, |trunk, worker| trunk.sender == source && late.contains(&worker));
             } else if now.mono_ns < entry.last_ns + WATCHED_NS {
                 self.trunks.congested.insert(source, entry);

@@ -39,7 +39,7 @@ impl Trunk {
     fn lags(&self, now: Now) -> bool {
         let since = |ns: u64| now.mono_ns.saturating_sub(ns);
         let held = (self.received - self.handled).saturating_sub(self.waiting);
-        let is_stuck = held >= TRUNK_LAG_ROWS && since(self.progress_ns) >= TRUNK_LAG_MS * NS_PER_MS;
+        let is_stuck = held >= TRUNK_LAG_ROWS && since(self.progress_ns) >= self.patience() * TRUNK_LAG_MS * NS_PER_MS;
         let least_ns = if is_stuck { 0 } else { TRUNK_LAG_MS_MAX * NS_PER_MS };
         self.blocks.iter().take_while(|block| since(block.received_ns) >= least_ns).any(|block| {
             block.finished_ns.is_some_and(|at| since(at) >= least_ns.max(at.saturating_sub(block.received_ns)))
@@ -182,5 +182,28 @@ impl TrunkHandler<'_> {
             .map(|(_, trunk)| CHECK_INTERVAL_NS.max(if trunk.blocks.is_empty() { idle_ns / 8 } else { 0 }));
         let intervals = intervals.chain((!self.trunks.congested.is_empty()).then_some(CHECK_INTERVAL_NS));
         self.trunks.check_ns = intervals.min().map(|interval_ns| now.mono_ns + interval_ns);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_abi::{KeySpace, SessionId, SetId};
+    use ringfleet_runs::Sharding;
+
+    use super::*;
+    use crate::trunks::{Block, Trunks};
+
+    #[test]
+    fn a_trunk_of_many_channels_waits_longer_for_a_slow_worker() {
+        let mut trunks = Trunks::default();
+        let slot = trunks.open(0, Source::Client(SessionId(1)), SetId(1), Sharding::new(KeySpace::Hashed, 4096), 0);
+        let trunk = trunks.at_mut(slot);
+        (trunk.received, trunk.waiting) = (TRUNK_LAG_ROWS + 1, 1);
+        trunk.blocks.push_back(Block { end: trunk.received, waiting: 1, received_ns: 0, finished_ns: Some(0) });
+        for (channels, ms) in [(1, 20), (1024, 20), (1025, 40), (4096, 80)] {
+            trunk.attached = channels;
+            let lags = [ms - 1, ms].map(|ms| trunk.lags(Now::new(ms * NS_PER_MS, 0)));
+            assert_eq!(lags, [false, true], "{channels} channels");
+        }
     }
 }

@@ -27,7 +27,7 @@ use crate::effects::Effects;
 use crate::flow::FlowControl;
 use crate::inbound::{FilterId, Inbound, Notice};
 use crate::ledger::Ledger;
-use crate::limits::TRUNK_LAG_MS;
+use crate::limits::{TRUNK_LAG_MS, TRUNK_PATIENCE_CHANNELS};
 use crate::residence::Residence;
 use crate::telemetry::TrafficMeter;
 use crate::validation::guard_trunk_rows;
@@ -96,6 +96,11 @@ impl Trunk {
     #[inline]
     fn channel_of(&self, shard: u16) -> usize {
         self.channel_of.get(usize::from(shard)).map_or(0, |&channel| channel.into())
+    }
+
+    /// The factor by which it waits longer for a slow worker, because detaching its channels would stall the sender for longer.
+    fn patience(&self) -> u64 {
+        self.attached.div_ceil(TRUNK_PATIENCE_CHANNELS) as u64
     }
 
     /// Counts rows of a block out, because they are finished or have left the trunk.
