@@ -45,7 +45,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(summaries::duration_ms, module)?)?;
     module.add_function(wrap_pyfunction!(history::backfill::backfill, module)?)?;
     module.add_function(wrap_pyfunction!(history::backfill::package_columns, module)?)?;
-    module.add_function(wrap_pyfunction!(history::backfill::answer_events, module)?)?;
+    module.add_class::<history::actors::Actors>()?;
     module.add_class::<history::replies::Answers>()?;
     module.add_class::<history::Meter>()?;
     module.add_class::<packages::Interpreter>()?;

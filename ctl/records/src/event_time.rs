@@ -107,6 +107,11 @@ impl Stamp {
 }
 
 impl TimeField {
+    /// The number of its column among the encoder's.
+    pub(crate) fn column(self) -> usize {
+        self.position + 1
+    }
+
     #[inline]
     fn stored(self, payload: &[u8]) -> Stamp {
         let bytes = &payload[self.offset..];
@@ -149,7 +154,7 @@ impl TimeField {
 
     /// The time of a row that is being encoded, unless its field has all that there is to know.
     pub(crate) fn given(self, encoder: &Encoder, row: &(impl Row + ?Sized)) -> Option<Stamp> {
-        let column = self.position + 1;
+        let column = self.column();
         let cell = row.cell(column).ok().filter(|cell| !cell.is_missing())?;
         let counted = || nanos_in(&cell, row.punctuation(), encoder.columns[column].unit?);
         let counted = || counted().map(|nanos| Stamp { nanos, form: TimeForm::Number });

@@ -24,6 +24,13 @@ impl Originals {
         self.rows.push((stamp, self.spellings.len()));
     }
 
+    /// For a row whose key needs no spelling.
+    #[cfg(feature = "arrow")]
+    #[inline]
+    pub fn push_stamp(&mut self, stamp: Stamp) {
+        self.rows.push((Some(stamp), self.spellings.len()));
+    }
+
     pub fn truncate(&mut self, len: usize) {
         self.rows.truncate(len);
         self.spellings.truncate(self.rows.last().map_or(0, |row| row.1));

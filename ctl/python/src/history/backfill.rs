@@ -10,7 +10,7 @@ use ringfleet_records::KeyForm;
 use super::replay::{self, Replay};
 use super::replies::Answers;
 use super::sorted::Order;
-use super::workers::{Asking, Job, SkippedRow};
+use super::workers::{Asking, Job, SkippedRow, worker_count};
 use super::{Counts, History, Meter, Options, handled, invalid, prepare, times};
 use crate::connection::key_form;
 use crate::error::Result;
@@ -57,31 +57,10 @@ pub fn backfill(
         Ok((name, given.map(content).transpose()?))
     };
     let (tables, counts) = (tables.into_iter().map(table).collect::<PyResult<_>>()?, meter.0.clone());
-    let asking = Asking { sees_ties: false, is_event: false, memory_bytes: usize::MAX };
     let work = move || {
         let (answers, warnings, skipped, first) =
-            run((&actor.0, &actor.1), (history, labels), tables, &options, &counts, (asking, listed))?;
+            run((&actor.0, &actor.1), (history, labels), tables, &options, &counts, listed)?;
         Result::Ok((answers.take(usize::MAX)?, warnings, skipped, first))
-    };
-    Ok(Pending::new(async move { env().run_blocking(work).await.map(Output::of) }))
-}
-
-/// A backfill whose labels are events too, so each changes its actor. The replies need not fit in memory.
-#[pyfunction]
-pub fn answer_events(
-    actor: (Vec<u8>, DeclaredKeys),
-    history: Vec<(Reading, Bound<'_, PyAny>)>,
-    events: (Reading, Bound<'_, PyAny>),
-    options: Options,
-    meter: &Meter,
-    sees_ties: bool,
-) -> PyResult<Pending> {
-    let (history, events) = (history.into_iter().map(Input::new).collect::<PyResult<_>>()?, Input::new(events)?);
-    let (asking, counts) = (Asking { sees_ties, is_event: true, memory_bytes: options.memory_bytes }, meter.0.clone());
-    let work = move || {
-        let (answers, warnings, ..) =
-            run((&actor.0, &actor.1), (history, events), Vec::new(), &options, &counts, (asking, None))?;
-        Result::Ok((answers, warnings))
     };
     Ok(Pending::new(async move { env().run_blocking(work).await.map(Output::of) }))
 }
@@ -113,7 +92,7 @@ fn run(
     tables: Vec<Table>,
     options: &Options,
     counts: &Counts,
-    (asking, listed): (Asking, Option<usize>),
+    listed: Option<usize>,
 ) -> Result<(Answers, Vec<String>, u64, Vec<SkippedRow>)> {
     let loaded = Loaded::new(package, ringfleet_jit::compile).map_err(invalid)?;
     let whole = ActorType::Loaded(loaded.clone());
@@ -141,9 +120,11 @@ fn run(
     warnings.extend(events.warnings.iter().chain(&labels.warnings).cloned());
     warnings.extend(times::on_edges(&ty, &labels.sorted)?);
     let watermarks = watermark.map(|kind| (kind, Rule::new(options.lateness_ms, options.every_ms)));
+    let asking = Asking { sees_ties: false, is_event: false, memory_bytes: usize::MAX };
     let job = Job { ty: &ty, keys: &keys, events: &events, labels: &labels, watermarks, counts, asking, listed };
     let reply = replay::first_reply(&loaded.package().program, asked);
-    let (features, skipped, first) =
-        job.answer(|| Replay::new(loaded.clone(), data.clone(), listed.is_some()), reply)?;
+    let new_replay = |_| Replay::new(loaded.clone(), data.clone(), listed.is_some());
+    let mut replays = Vec::from_iter((0..worker_count()).map(new_replay));
+    let (features, skipped, first) = job.answer(&mut replays, reply)?;
     Ok((features, warnings, skipped, first))
 }

@@ -1,5 +1,6 @@
 //! Past events in the order of their times, for a backfill or to warm a set.
 
+pub mod actors;
 pub mod backfill;
 mod ends;
 mod identity;
@@ -123,6 +124,15 @@ fn prepare(ty: &TypeReport, inputs: Vec<Input>, options: &Options, keys: &Keys) 
     Ok(all)
 }
 
+/// Keeps the first spelling of a key. If the key `is_text`, another one is a collision.
+fn note_spelling(spellings: &mut IdMap<u64, String>, key: u64, text: &str, is_text: bool) -> Result<()> {
+    let known = spellings.entry(key).or_insert_with(|| text.to_owned());
+    if is_text && known != text {
+        return Err(invalid(format!("the keys {known:?} and {text:?} have the same hash")));
+    }
+    Ok(())
+}
+
 /// Where the rows of an input have come from.
 struct Origin {
     message: String,
@@ -131,7 +141,7 @@ struct Origin {
     times: Times,
 }
 
-/// Messages by time. Those that their order does not tell apart are in the order of their inputs, and then of their rows.
+/// Sorted messages. Those that their order does not tell apart are in the order of their inputs, and then of their rows.
 struct History {
     sorted: Sorted,
     /// The kind and size of each input's message.
@@ -187,11 +197,8 @@ impl History {
                         continue;
                     }
                     if let Some(text) = rows.spelling(at) {
-                        let known = spellings.entry(key).or_insert_with(|| text.to_owned());
                         has_texts = rows.text(at).is_some();
-                        if has_texts && known != text {
-                            return Err(invalid(format!("the keys {known:?} and {text:?} have the same hash")));
-                        }
+                        note_spelling(&mut spellings, key, text, has_texts)?;
                     }
                     sorter.push(exact, key, (number, row - 1), payload)?;
                 }

@@ -97,9 +97,13 @@ impl Machine {
     }
 }
 
+/// Those of several workers lie side by side, and must not share a cache line.
+#[repr(align(128))]
 pub struct Replay {
     machine: Machine,
     places: IdMap<u64, usize>,
+    /// The place that was last looked up.
+    last: usize,
     actors: Vec<Actor>,
     /// `stride` units for each actor.
     states: Vec<u128>,
@@ -116,6 +120,7 @@ impl Replay {
         Self {
             machine,
             places: IdMap::default(),
+            last: 0,
             actors: Vec::new(),
             states: Vec::new(),
             stride,
@@ -127,7 +132,11 @@ impl Replay {
     /// The place of an actor. A new one is not active yet.
     #[inline]
     fn place(&mut self, key: u64) -> usize {
+        if self.actors.get(self.last).is_some_and(|actor| actor.key == key) {
+            return self.last;
+        }
         let at = *self.places.entry(key).or_insert(self.actors.len());
+        self.last = at;
         if at == self.actors.len() {
             self.actors.push(Actor { key, draws: Draws::new(0), is_active: false });
             self.states.resize(self.states.len() + self.stride, 0);

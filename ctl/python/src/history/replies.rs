@@ -1,4 +1,4 @@
-//! The replies to the labels of a backfill. They arrive in the order of time, and are read in the order of the rows.
+//! The replies to the labels of a backfill. They arrive in any order, and are read in the order of the rows.
 
 use std::fs::File;
 use std::io;
@@ -56,6 +56,9 @@ impl Replies {
             return Err(unanswered(row));
         }
         let held = &mut self.buckets[row / BATCH_ROWS].held;
+        if held.capacity() == 0 && self.rows * (2 + reply.len()) <= self.memory_bytes {
+            held.reserve_exact(self.rows.min(BATCH_ROWS) * (2 + reply.len()));
+        }
         held.extend_from_slice(&(row as u16).to_le_bytes());
         held.extend_from_slice(reply);
         self.held_bytes += 2 + reply.len();
@@ -100,9 +103,7 @@ impl Replies {
             in_order[usize::from(u16::from_le_bytes([entry[0], entry[1]]))] = &entry[2..];
         }
         let mut builder = BatchBuilder::new(layout, false);
-        for reply in in_order {
-            builder.push(0, None, reply).map_err(invalid)?;
-        }
+        builder.extend(&in_order).map_err(invalid)?;
         let without_key = Vec::from_iter(1..builder.schema().fields().len());
         builder.finish().project(&without_key).map_err(invalid)
     }

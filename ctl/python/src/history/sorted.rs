@@ -1,4 +1,4 @@
-//! A stable merge sort of messages by time, in bounded memory. Runs that do not fit go to a temporary file without a name.
+//! A stable merge sort of messages, in bounded memory. Runs that do not fit go to a temporary file without a name.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -13,6 +13,7 @@ use crate::error::{Error, Kind, Result};
 const HEAD_WORDS: usize = 3;
 const INPUT_BITS: u32 = 8;
 const NANOS_BITS: u32 = 20;
+const BUCKET_BITS_MAX: u32 = 15;
 /// What is read of a run at a time.
 const CHUNK_WORDS: usize = 16 << 10;
 
@@ -28,10 +29,30 @@ pub enum Order {
     Millisecond,
     Time,
     TimeAndKey,
+    /// By [`scattered`] key first, so that an actor's state stays in the cache for all its messages.
+    KeyAndTime,
 }
 
-/// A time, and the key if that counts.
-type Rank = ((u64, u32), u64);
+/// What an order compares, the most significant first.
+type Rank = (u64, u64, u64);
+
+impl Order {
+    #[inline]
+    pub fn rank(self, entry: Entry<'_>) -> Rank {
+        let (time_ms, nanos) = entry.time();
+        match self {
+            Self::Millisecond | Self::Time => (time_ms, nanos.into(), 0),
+            Self::TimeAndKey => (time_ms, nanos.into(), entry.key()),
+            Self::KeyAndTime => (scattered(entry.key()), time_ms, nanos.into()),
+        }
+    }
+}
+
+/// A bijection whose upper bits are evenly spread.
+#[inline]
+pub fn scattered(key: u64) -> u64 {
+    key.wrapping_mul(0x9E37_79B9_7F4A_7C15)
+}
 
 #[inline]
 pub fn mix(sum: u64, word: u64) -> u64 {
@@ -77,7 +98,7 @@ pub struct Sorted {
     /// The words of an entry.
     width: usize,
     pub rows: u64,
-    order: Order,
+    pub order: Order,
     /// Of the entries as they came, if they are sorted by millisecond.
     pub checksum: u64,
     file: Option<File>,
@@ -128,25 +149,63 @@ impl Sorter {
         Ok(())
     }
 
-    /// The entries of the run in memory, in order.
-    fn in_order(&self) -> impl Iterator<Item = &[u64]> {
+    /// The entry at this place in the run in memory.
+    #[inline]
+    fn entry(&self, place: usize) -> Entry<'_> {
+        Entry(&self.sorted.last[place * self.sorted.width..][..self.sorted.width])
+    }
+
+    /// The places of that run's entries, in order.
+    fn in_order(&self) -> Vec<usize> {
         const PLACE_BITS: u32 = u64::BITS - NANOS_BITS;
         let Sorted { width, order, last, .. } = &self.sorted;
-        let entry = move |word: u64| &last[(word & ((1 << PLACE_BITS) - 1)) as usize * width..][..*width];
+        if *order == Order::KeyAndTime {
+            return self.in_order_of_keys();
+        }
+        let place_of = |word: u64| (word & ((1 << PLACE_BITS) - 1)) as usize;
         let times = last.chunks_exact(*width).map(|words| Entry(words).time()).zip(0_u64..);
         let mut places = Vec::from_iter(times.map(|((ms, nanos), at)| (ms, u64::from(nanos) << PLACE_BITS | at)));
         places.sort_unstable();
         if *order == Order::TimeAndKey {
             let ties = places.chunk_by_mut(|a, b| a.0 == b.0 && a.1 >> PLACE_BITS == b.1 >> PLACE_BITS);
-            ties.for_each(|tie| tie.sort_by_key(|place| Entry(entry(place.1)).key()));
+            ties.for_each(|tie| tie.sort_by_key(|place| self.entry(place_of(place.1)).key()));
         }
-        places.into_iter().map(move |place| entry(place.1))
+        Vec::from_iter(places.iter().map(|place| place_of(place.1)))
+    }
+
+    /// A counting sort by the upper bits leaves few keys in a bucket. One with a single key is in order if its rows came by time.
+    fn in_order_of_keys(&self) -> Vec<usize> {
+        let count = self.sorted.last.len() / self.sorted.width;
+        let bits = (count + 2).ilog2().min(BUCKET_BITS_MAX);
+        let bucket_of = |place: usize| (scattered(self.entry(place).key()) >> (u64::BITS - bits)) as usize;
+        let (mut ends, mut places) = (vec![0_usize; 1 << bits], vec![0_usize; count]);
+        for place in 0..count {
+            ends[bucket_of(place)] += 1;
+        }
+        let mut before = 0;
+        for end in &mut ends {
+            let size = std::mem::replace(end, before);
+            before += size;
+        }
+        for place in 0..count {
+            let end = &mut ends[bucket_of(place)];
+            places[*end] = place;
+            *end += 1;
+        }
+        let mut start = 0;
+        for end in ends {
+            places[start..end].sort_by_key(|place| Order::KeyAndTime.rank(self.entry(*place)));
+            start = end;
+        }
+        places
     }
 
     fn spill(&mut self) -> io::Result<()> {
         let file = self.sorted.file.take().map_or_else(tempfile::tempfile, Ok)?;
         let mut writer = BufWriter::with_capacity(CHUNK_WORDS * 8, file);
-        self.in_order().try_for_each(|entry| writer.write_all(bytemuck::cast_slice(entry)))?;
+        for place in self.in_order() {
+            writer.write_all(bytemuck::cast_slice(self.entry(place).0))?;
+        }
         let Sorted { file, spilled, last, .. } = &mut self.sorted;
         let start = spilled.last().map_or(0, |run| run.end);
         *file = Some(writer.into_inner()?);
@@ -159,7 +218,10 @@ impl Sorter {
         if self.sorted.file.is_some() {
             self.spill().map_err(unstorable)?;
         }
-        let last = self.in_order().flatten().copied().collect();
+        let mut last = Vec::with_capacity(self.sorted.last.len());
+        for place in self.in_order() {
+            last.extend_from_slice(self.entry(place).0);
+        }
         Ok(Sorted { last, ..self.sorted })
     }
 }
@@ -200,7 +262,7 @@ impl Sorted {
             (run.unread.start, run.next) = (run.unread.start + run.chunk.len(), 0);
         }
         let entry = run.chunk.get(run.next..run.next + HEAD_WORDS).map(Entry);
-        Ok(entry.map(|it| (it.time(), if self.order == Order::TimeAndKey { it.key() } else { 0 })))
+        Ok(entry.map(|it| self.order.rank(it)))
     }
 }
 

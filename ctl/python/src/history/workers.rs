@@ -10,7 +10,7 @@ use ringfleet_records::{Key, Keys, shown_time};
 
 use super::replay::{Failure, Replay};
 use super::replies::{Answers, Replies, unanswered};
-use super::sorted::Entry;
+use super::sorted::{Entry, scattered};
 use super::{Counts, History};
 use crate::error::{Error, Kind, Result};
 use crate::keys::ShownKey;
@@ -34,7 +34,7 @@ struct PendingReplies {
 pub struct Asking {
     /// Whether a label sees the events of its own time.
     pub sees_ties: bool,
-    /// Whether a label changes its actor.
+    /// Whether a label changes its actor. The actors then outlive the job, so the events after the last label count too.
     pub is_event: bool,
     /// The memory for the replies.
     pub memory_bytes: usize,
@@ -74,7 +74,7 @@ struct Shared {
 impl Shared {
     #[inline]
     fn worker_of(&self, key: u64) -> usize {
-        (((key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) * self.workers as u64) >> 32) as usize
+        (((scattered(key) >> 32) * self.workers as u64) >> 32) as usize
     }
 
     fn store(&self, pending: &mut PendingReplies) -> Result<()> {
@@ -88,31 +88,36 @@ impl Shared {
     }
 }
 
+pub fn worker_count() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX)
+}
+
 fn place_of(history: &History, entry: Entry<'_>) -> String {
     format!("{}, of the time {}", history.origins[entry.input()].place(entry.row()), shown_time(entry.time_ms()))
 }
 
 impl Job<'_> {
-    /// Without labels, the result has the columns of the message `likely`. It comes with the number of skipped messages, and the first.
+    /// Each of `replays` gets a worker. Without labels, the result has the columns of the message `likely`. It comes with the number of skipped messages, and the first.
     pub fn answer(
         &self,
-        replay: impl Fn() -> Replay + Sync,
+        replays: &mut [Replay],
         likely: Option<u16>,
     ) -> Result<(Answers, u64, Vec<SkippedRow>)> {
         let shared = Shared {
-            workers: std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX),
+            workers: replays.len(),
             replies: Mutex::new(Replies::new(self.labels.sorted.rows as usize, self.asking.memory_bytes)),
             skipped: Mutex::default(),
             failed_at: AtomicUsize::new(usize::MAX),
         };
-        let run = |worker| {
+        let run = |worker: usize, replay: &mut Replay| {
             let mut step = 0;
-            let error = self.run_worker(worker, replay(), &shared, &mut step).err()?;
+            let error = self.run_worker(worker, replay, &shared, &mut step).err()?;
             shared.failed_at.fetch_min(step, Ordering::Relaxed);
             Some((step, error))
         };
         let first_failure = std::thread::scope(|scope| {
-            let threads = Vec::from_iter((0..shared.workers).map(|worker| scope.spawn(move || run(worker))));
+            let workers = replays.iter_mut().enumerate();
+            let threads = Vec::from_iter(workers.map(|(worker, replay)| scope.spawn(move || run(worker, replay))));
             let ends = threads.into_iter().map(|it| it.join().unwrap_or_else(|it| std::panic::resume_unwind(it)));
             ends.flatten().min_by_key(|(step, _)| *step)
         });
@@ -160,14 +165,14 @@ impl Job<'_> {
         Ok(())
     }
 
-    /// `step` counts the rows of all workers, in the order of their times.
-    fn run_worker(&self, worker: usize, mut replay: Replay, shared: &Shared, step: &mut usize) -> Result<()> {
+    /// `step` counts the rows of all workers, in their order.
+    fn run_worker(&self, worker: usize, replay: &mut Replay, shared: &Shared, step: &mut usize) -> Result<()> {
         let Self { events, labels, watermarks, counts, asking, .. } = *self;
         let (mut next_event, mut next_label) = (events.sorted.cursor()?, labels.sorted.cursor()?);
         let mut horizon = watermarks.map_or(u64::MAX, |(_, rule)| rule.horizon(0));
         let (mut pending, mut buffer) = (PendingReplies::default(), [0; MESSAGE_BYTES_MAX]);
         let mut skipped = Skipped::default();
-        while let Some(label) = next_label.peek() {
+        loop {
             if step.is_multiple_of(METER_ROWS) {
                 counts.handled.fetch_max(*step as u64, Ordering::Relaxed);
                 counts.check()?;
@@ -176,8 +181,13 @@ impl Job<'_> {
                 }
             }
             *step += 1;
-            let is_seen = |time: (u64, u32)| time < label.time() || (asking.sees_ties && time == label.time());
-            if let Some(event) = next_event.peek().filter(|event| is_seen(event.time())) {
+            let (label, order) = (next_label.peek(), labels.sorted.order);
+            let is_due = |event: &Entry<'_>| match label {
+                Some(label) if asking.sees_ties => order.rank(*event) <= order.rank(label),
+                Some(label) => order.rank(*event) < order.rank(label),
+                None => asking.is_event,
+            };
+            if let Some(event) = next_event.peek().filter(is_due) {
                 let ((kind, bytes), key, time_ms) = (events.messages[event.input()], event.key(), event.time_ms());
                 if let Some((kind, rule)) = watermarks.filter(|_| time_ms >= horizon) {
                     let watermark_ms = rule.watermark_of(time_ms);
@@ -194,6 +204,7 @@ impl Job<'_> {
                 next_event.advance()?;
                 continue;
             }
+            let Some(label) = label else { break };
             if shared.worker_of(label.key()) == worker {
                 let ((kind, bytes), row) = (labels.messages[0], label.row() as usize);
                 let asked = replay.ask(label.key(), kind, label.payload(bytes), asking.is_event);

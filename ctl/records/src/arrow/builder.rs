@@ -19,6 +19,9 @@ use crate::error::MessageError;
 use crate::floats;
 use crate::layout::{Kind, Layout};
 
+/// So many rows stay in the cache from their first column to their last.
+const CACHED_ROWS: usize = 128;
+
 /// Collects states or messages into record batches.
 ///
 /// The first column is the key, a `UInt64` or a string, named by [`Layout::key_column`], unless the layout is [keyed](Layout::keyed).
@@ -85,6 +88,30 @@ impl BatchBuilder {
                 other => rows.iter().for_each(|row| other.push(&field.kind, &row[field.range()])),
             }
         }
+        Ok(())
+    }
+
+    /// Adds rows with the key 0, a column at a time.
+    pub fn extend(&mut self, rows: &[&[u8]]) -> Result<(), MessageError> {
+        if !self.layout.summaries.is_empty() {
+            return rows.iter().try_for_each(|row| self.push(0, None, row));
+        }
+        self.layout.check(rows.iter().map(|row| row.len()).min().unwrap_or(usize::MAX))?;
+        for (field, column) in self.layout.fields.iter().zip(&mut self.columns) {
+            if let Column::Numbers(buffer, _) = column {
+                buffer.reserve(rows.len() * field.range().len());
+            }
+        }
+        for some in rows.chunks(CACHED_ROWS) {
+            for (field, column) in self.layout.fields.iter().zip(&mut self.columns) {
+                column.extend(field, some);
+            }
+            for row in some {
+                self.keys.push(0, None);
+                self.offsets.iter_mut().for_each(|offsets| offsets.push(row));
+            }
+        }
+        self.len += rows.len();
         Ok(())
     }
 
@@ -208,6 +235,18 @@ impl Column {
             Kind::Struct(layout) | Kind::Tuple(layout) => {
                 Self::Struct { layout: layout.clone(), len: 0, members: columns_of(layout) }
             }
+        }
+    }
+
+    fn extend(&mut self, field: &crate::layout::Field, rows: &[&[u8]]) {
+        let start = field.range().start;
+        match (self, &field.kind) {
+            (Self::Numbers(buffer, _), Kind::Number(Scalar::U64 | Scalar::I64 | Scalar::F64)) => {
+                let word = |row: &[u8]| row[start..].first_chunk().map_or(0, |bytes| u64::from_ne_bytes(*bytes));
+                buffer.extend(rows.iter().copied().map(word));
+            }
+            (Self::Numbers(buffer, _), Kind::Number(Scalar::U8)) => buffer.extend(rows.iter().map(|row| row[start])),
+            (other, kind) => rows.iter().for_each(|row| other.push(kind, &row[field.range()])),
         }
     }
 

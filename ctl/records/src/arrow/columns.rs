@@ -12,7 +12,7 @@ use arrow_buffer::{ArrowNativeType, BooleanBuffer, NullBuffer, ScalarBuffer, i25
 use arrow_schema::{DataType, Field, Fields, Schema, TimeUnit};
 use serde_json::Value;
 
-use super::numbers::Numbers;
+use super::numbers::{Numbers, Times};
 use super::zones::{self, Clock, offsets_column};
 use super::{intervals, periods};
 use crate::cell::Cell;
@@ -187,6 +187,21 @@ impl Cursor {
             Values::Float(values) => Some(Numbers::Float(values.get(..self.rows)?)),
             _ => None,
         }
+    }
+
+    /// A whole column, if it has a time in every row, and no column gives their offsets.
+    pub(super) fn times(&self, column: usize) -> Option<Times<'_>> {
+        let cells = self.columns.get(column)?.as_ref()?;
+        let Values::Time(ticks, unit) = &cells.values else { return None };
+        if self.nulls(column).is_some() || matches!(self.offsets.get(column), Some(Some(_))) {
+            return None;
+        }
+        Some(Times { ticks: ticks.get(..self.rows)?, unit: *unit, clock: cells.clock.as_ref() })
+    }
+
+    /// Whether the batch lacks the column.
+    pub(super) fn lacks(&self, column: usize) -> bool {
+        matches!(self.columns.get(column), Some(None))
     }
 
     /// Corrects times in nanoseconds that have wrapped around, from the same rows with those times in a larger unit.

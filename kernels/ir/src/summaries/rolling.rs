@@ -54,7 +54,7 @@ impl Rolling {
     fn index_of(&self, age: u64) -> usize {
         let after = self.next.min(self.capacity - 1);
         let slot = after.wrapping_sub(age.min(self.capacity - 1)).wrapping_sub(1);
-        ((if slot < self.capacity { slot } else { slot.wrapping_add(self.capacity) }) << 1) as usize
+        (slot.min(slot.wrapping_add(self.capacity)) << 1) as usize
     }
 
     /// The index of the event before the one at this index.
@@ -175,10 +175,10 @@ impl Rolling {
 
     /// The number of events in the ring from this time on.
     fn since(&self, from_ms: u64) -> u64 {
-        // The first probe is the latest event, which is all that a window without a lag needs.
+        // The first probe is the latest event, which is all that a window without a lag needs. A lag is mostly short, so the next
+        // probes gallop. A ring has fewer than 256 events.
         let (mut low, mut high, mut middle) = (0_u64, self.held(), 0_u64);
-        // A ring has fewer than 256 events.
-        for _ in 0..9_u32 {
+        for _ in 0..12_u32 {
             if low >= high {
                 break;
             }
@@ -187,7 +187,7 @@ impl Rolling {
             } else {
                 high = middle;
             }
-            middle = low.wrapping_add(high) >> 1;
+            middle = (low.wrapping_add(high) >> 1).min((low << 1).wrapping_add(14));
         }
         low
     }
@@ -229,20 +229,49 @@ impl Rolling {
         self.since(from_ms).saturating_sub(self.since(to_ms)).saturating_add(folded)
     }
 
+    /// Adds the value of the event at this index, and then that of every second one before it, four in all.
+    fn plus_four(&self, sum: f64, at: usize) -> f64 {
+        sum + f64::from_bits(self.words[at.wrapping_add(1)])
+            + f64::from_bits(self.words[at.wrapping_sub(3)])
+            + f64::from_bits(self.words[at.wrapping_sub(7)])
+            + f64::from_bits(self.words[at.wrapping_sub(11)])
+    }
+
     /// The count, the sum and the mean of a window, in one pass.
     pub fn totals(&self, at_ms: u64, span_ms: u64, lag_ms: u64) -> Totals {
         let (from_ms, to_ms) = self.edges(at_ms, span_ms, lag_ms);
         let later = self.since(to_ms);
-        let (mut at, left) = (self.index_of(later), self.held().saturating_sub(later));
-        let (mut count, mut sum) = (0_u64, 0.0_f64);
-        for _ in 0..self.capacity {
-            if count == left || self.words[at] < from_ms {
+        // `left` counts the words of the events that are not later, and `end` is the index after the next of them.
+        let (mut end, mut left) = (self.index_of(later).wrapping_add(2), (self.held().saturating_sub(later) << 1) as usize);
+        // Events go to two sums in turn, so that additions overlap. The turns do not depend on where the ring wraps around.
+        let (mut count, mut sum, mut other) = (0_u64, 0.0_f64, 0.0_f64);
+        for _ in 0..2_u32 {
+            let (first, stop) = (end, end.saturating_sub(left));
+            for _ in 0..self.capacity / 8 + 1 {
+                if end < stop.wrapping_add(16) || self.words[end.wrapping_sub(16)] < from_ms {
+                    break;
+                }
+                sum = self.plus_four(sum, end.wrapping_sub(2));
+                other = self.plus_four(other, end.wrapping_sub(4));
+                end = end.wrapping_sub(16);
+            }
+            for _ in 0..7_u32 {
+                if end == stop || self.words[end.wrapping_sub(2)] < from_ms {
+                    break;
+                }
+                let added = sum + f64::from_bits(self.words[end.wrapping_sub(1)]);
+                sum = other;
+                other = added;
+                end = end.wrapping_sub(2);
+            }
+            count = count.wrapping_add((first.wrapping_sub(end) >> 1) as u64);
+            if end != 0 {
                 break;
             }
-            sum += f64::from_bits(self.words[at | 1]);
-            count = count.wrapping_add(1);
-            at = self.older(at);
+            left = left.wrapping_sub(first);
+            end = (self.capacity << 1) as usize;
         }
+        sum += other;
         let covered = from_ms >= self.folded_ms || from_ms == to_ms;
         if !covered {
             let folded = self.folded_totals(from_ms, to_ms);
