@@ -57,6 +57,15 @@ def test_labels_keep_their_order_and_duplicates_and_count_nowhere(sees_ties: boo
     assert_same(got, expected(history, labels, sees_ties=sees_ties))
 
 
+@pytest.mark.parametrize("sees_ties", [None, True, False])
+def test_rows_in_order_give_the_same_in_periods_that_cut_ties(monkeypatch, sees_ties: bool | None) -> None:
+    monkeypatch.setattr("ringfleet._features.batches.BATCH_ROWS", 37)
+    history = {name: it.sort_values("at" if "at" in it else "at_ms", kind="stable") for name, it in rows().items()}
+    labels = None if sees_ties is None else rows(200, seed=1)["payments"].sort_values("at")
+    got = shop("shop").training_set(history, labels, allow_exact_matches=sees_ties is not False).to_pandas()
+    assert_same(got, expected(history, labels, sees_ties=sees_ties is not False))
+
+
 def test_ties_and_edges_are_those_of_pandas() -> None:
     frame, f = rows()["payments"].dropna().sort_values("at", kind="stable"), rf.Features("edges")
     card, wanted = f.stream("paid", time="at", schema=frame[["card", "amount"]]).groupby("card"), {}

@@ -27,14 +27,6 @@ def backfill(
     meter: Meter,
     listed: int | None,
 ) -> Pending[tuple[Batches, list[str], int, list[tuple[int | str, str, str, str | None]]]]: ...
-def answer_events(
-    actor: tuple[bytes, object],
-    history: Sequence[_Input],
-    events: _Input,
-    options: object,
-    meter: Meter,
-    sees_ties: bool,
-) -> Pending[tuple[Answers, list[str]]]: ...
 def connect(context: str | None, config: str | PathLike[str] | None, timeout: float) -> Pending[Connection]: ...
 
 @final
@@ -98,6 +90,13 @@ class Producer:
     def durable_position(self, partition: int) -> Pending[int]: ...
     def rewind(self) -> Pending[dict[int, int]]: ...
     def release(self) -> Pending[None]: ...
+
+@final
+class Actors:
+    def __init__(self, package: bytes, keys: object) -> None: ...
+    def answer(
+        self, history: Sequence[_Input], events: _Input, options: object, meter: Meter, sees_ties: bool
+    ) -> Pending[Answers]: ...
 
 @final
 class Answers:

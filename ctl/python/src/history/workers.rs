@@ -97,12 +97,9 @@ fn place_of(history: &History, entry: Entry<'_>) -> String {
 }
 
 impl Job<'_> {
-    /// Each of `replays` gets a worker. Without labels, the result has the columns of the message `likely`. It comes with the number of skipped messages, and the first.
-    pub fn answer(
-        &self,
-        replays: &mut [Replay],
-        likely: Option<u16>,
-    ) -> Result<(Answers, u64, Vec<SkippedRow>)> {
+    /// Each of `replays` gets a worker. Without labels, the result has the columns of the message `likely`.
+    /// It comes with the number of skipped messages, and the first.
+    pub fn answer(&self, replays: &mut [Replay], likely: Option<u16>) -> Result<(Answers, u64, Vec<SkippedRow>)> {
         let shared = Shared {
             workers: replays.len(),
             replies: Mutex::new(Replies::new(self.labels.sorted.rows as usize, self.asking.memory_bytes)),

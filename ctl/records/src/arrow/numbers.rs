@@ -267,7 +267,8 @@ mod tests {
             for (name, zone) in [("at_s", None), ("at_ms", Some("+02:00")), ("at_us", None), ("at_ns", None)] {
                 let times = TimestampMicrosecondArray::from(vec![Some(7), micros]).with_timezone_opt(zone);
                 let (times, ones): (ArrayRef, ArrayRef) = (Arc::new(times), Arc::new(Int64Array::from(vec![1, 1])));
-                let batch = RecordBatch::try_from_iter([("key", ones), (name, times.clone()), ("seen", times)]).unwrap();
+                let batch =
+                    RecordBatch::try_from_iter([("key", ones), (name, times.clone()), ("seen", times)]).unwrap();
                 let fields = vec![
                     Field::new(name, 0, number.clone()),
                     Field::new("seen", 8, datetime.clone()),

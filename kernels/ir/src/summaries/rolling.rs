@@ -242,7 +242,8 @@ impl Rolling {
         let (from_ms, to_ms) = self.edges(at_ms, span_ms, lag_ms);
         let later = self.since(to_ms);
         // `left` counts the words of the events that are not later, and `end` is the index after the next of them.
-        let (mut end, mut left) = (self.index_of(later).wrapping_add(2), (self.held().saturating_sub(later) << 1) as usize);
+        let (mut end, mut left) =
+            (self.index_of(later).wrapping_add(2), (self.held().saturating_sub(later) << 1) as usize);
         // Events go to two sums in turn, so that additions overlap. The turns do not depend on where the ring wraps around.
         let (mut count, mut sum, mut other) = (0_u64, 0.0_f64, 0.0_f64);
         for _ in 0..2_u32 {

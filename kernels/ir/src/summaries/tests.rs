@@ -132,6 +132,24 @@ fn a_rolling_window_is_exact_wherever_it_has_all_events_and_says_where_that_is()
 }
 
 #[test]
+fn the_place_of_a_window_in_the_ring_changes_no_bit_of_its_sum() {
+    let value = |at: u64| 1.0 / (1 + at % 7) as f64;
+    let mut rolling = Summary::new(&[("rolling", "1s"), ("capacity", "244"), ("buckets", "1")]);
+    let mut sums = BTreeMap::new();
+    for now in 0..600_u64 {
+        rolling.call("add", &[now, value(now).to_bits()]);
+        for span in [1, 7, 8, 9, 16, 43, 200] {
+            let lag = now * 5 % (245 - span);
+            let Some(first) = (now + 1).checked_sub(lag + span) else { continue };
+            let sum = rolling.call("sum", &[now, span, lag]);
+            assert_eq!(rolling.call("count", &[now, span, lag]), span);
+            assert!((f64::from_bits(sum) - (first..first + span).map(value).sum::<f64>()).abs() < 1e-9);
+            assert_eq!(*sums.entry((first % 7, span)).or_insert(sum), sum, "{now} {span} {lag}");
+        }
+    }
+}
+
+#[test]
 fn the_order_of_additions_changes_no_bit_of_an_exact_result() {
     let mut rng = Rng::seeded();
     let mut events = Vec::from_iter((0..120).map(|_| [rng.below(60), (1.0 / (1 + rng.below(1000)) as f64).to_bits()]));

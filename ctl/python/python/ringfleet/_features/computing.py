@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -39,6 +39,22 @@ def _read_by(steps: Sequence[Step]) -> list[str]:
     return list(dict.fromkeys(name for it in steps for name in it.reads if name not in made))
 
 
+def replies(
+    actors: _native.Actors, history: Sequence[Reading], events: Reading, settings: _history.Settings, *, sees_ties: bool
+) -> Iterator[Any]:
+    """Handles all these rows, and gives the replies to the events in at least one batch."""
+    import pyarrow
+
+    *counted, asked = ((it, it.source(None)) for it in (*history, events))
+    meter = _native.Meter()
+    try:
+        answers = actors.answer(counted, asked, settings, meter, sees_ties).wait()
+    finally:
+        meter.cancel()
+    while (batches := answers.read()) is not None:
+        yield batch_of(columns_of(pyarrow.table(Table(batches))))
+
+
 class _Stage:
     """Steps whose inputs fit one message, and whose results another."""
 
@@ -56,18 +72,31 @@ class _Stage:
         lines += method("on_end(self, m: End, ctx: rf.Ctx)", ["ctx.reply(m)"])
         module.add('actor("functions")', "Functions", lines)
         self._package = build(module.run()["Functions"])
+        self._actors = _native.Actors(self._package, _keys.NUMBERS)
+        self._settings = _history.settings("auto", "at_ms", None, 1024)
 
-    def _backfill(
-        self, history: dict[str, Any], message: str, labels: Any, listed: int | None
-    ) -> tuple[Any, list[Any]]:
-        readings = [Reading(name, rows, "key", {}) for name, rows in (*history.items(), (message, labels))]
-        *events, asks = ((it, it.source(None)) for it in readings)
+    def _results(self, batch: Any) -> dict[str, Any]:
+        import pyarrow
+
+        found = replies(self._actors, [], Reading("Given", batch, "key", {}), self._settings, sees_ties=True)
+        return columns_of(batch_of(columns_of(pyarrow.Table.from_batches(found))))
+
+    def _faults(self, batch: Any) -> dict[int, str]:
+        """By row. A backfill lists only the faults of events, and handles events only up to the last label."""
+        import pyarrow
+
+        readings = (
+            Reading("Given", batch, "key", {}),
+            Reading("End", pyarrow.table({"key": [0], "at_ms": [1]}), "key", {}),
+        )
+        given, end = ((it, it.source(None)) for it in readings)
         with metered(False) as meter:
-            settings = _history.settings("auto", "at_ms", None, 1024)
-            results, _, _, skipped = _native.backfill(
-                (self._package, _keys.NUMBERS), events, asks, [], settings, meter, listed
-            ).wait()
-        return results, skipped
+            call = _native.backfill((self._package, _keys.NUMBERS), [given], end, [], self._settings, meter, len(batch))
+            *_, skipped = call.wait()
+        return {
+            int(place.split()[1]) - 1: f"a function fails with {fault}" + (f" at {line}" if line else "")
+            for _, place, fault, line in skipped
+        }
 
     def run(self, columns: dict[str, Any], rows: int) -> tuple[dict[str, Any], dict[int, str]]:
         import numpy
@@ -79,15 +108,11 @@ class _Stage:
             given |= picked(columns, name, f"x{at}")
         batch, is_good, causes = batch_of(given), numpy.ones(rows, bool), {}
         try:
-            results, _ = self._backfill({}, "Given", batch, None)
+            found = self._results(batch)
         except ActorError:
-            # Only the faults of events are listed, and events are handled only up to the last label.
-            end = pyarrow.table({"key": [0], "at_ms": [1]})
-            for _, place, fault, line in self._backfill({"Given": batch}, "End", end, rows)[1]:
-                causes[int(place.split()[1]) - 1] = f"a function fails with {fault}" + (f" at {line}" if line else "")
+            causes = self._faults(batch)
             is_good[list(causes)] = False
-            results, _ = self._backfill({}, "Given", batch.filter(is_good), None)
-        found = columns_of(batch_of(columns_of(pyarrow.table(Table(results)))))
+            found = self._results(batch.filter(is_good))
         named: dict[str, Any] = {}
         for at, it in enumerate(self._steps):
             named |= picked(found, f"v{at}", it.name)

@@ -142,7 +142,7 @@ class Definition:
         for it in replies:
             pages.write(module, "Answer", it)
         for part in (*plan.parts, *retiring):
-            part_code.write_messages(module, part)
+            part_code.write_messages(module, part, is_live=True)
         for part in new:
             part_code.write_actor(module, plan, part, self.features, is_live=True)
         answer_code.write_actor(module, plan, self.features, list(retiring), replies)
@@ -150,12 +150,12 @@ class Definition:
         entry_code.write_actor(module, plan, checks, self.inputs(), self.max_ahead_ms, replies)
         return module
 
-    def offline(self, plan: Plan) -> dict[str, Any]:
+    def offline(self, plan: Plan, *, has_details: bool = False) -> dict[str, Any]:
         """The variables of a module with the parts, which reply to whoever asks."""
         module = Module()
         for part in plan.parts:
-            part_code.write_messages(module, part)
-            part_code.write_actor(module, plan, part, self.features, is_live=False)
+            part_code.write_messages(module, part, is_live=False, has_details=has_details)
+            part_code.write_actor(module, plan, part, self.features, is_live=False, has_details=has_details)
         return module.run()
 
     def by_stream(self, history: object) -> dict[str, Any]:

@@ -23,11 +23,13 @@ def values_name(part: Part) -> str:
     return f"Part{part.number}Values_{part.tag}"
 
 
-def write_messages(module: Module, part: Part) -> None:
+def write_messages(module: Module, part: Part, *, is_live: bool, has_details: bool = True) -> None:
     inputs = [module.field(f"x{at}", kind) for at, (_, kind) in enumerate(part.inputs)]
-    module.add("message", row_name(part), ["at_ms: int", "mode: rf.u8", "ticket: int = 0", *inputs])
+    ticket = ["ticket: int = 0"] if is_live else []
+    module.add("message", row_name(part), ["at_ms: int", "mode: rf.u8", *ticket, *inputs])
     values = [module.field(f"v{at}", kind) for at, (_, kind) in enumerate(part.values)]
-    module.add("message", values_name(part), ["rows: int = -1", "newest_ms: int = 0", "inexact: rf.u64 = 0", *values])
+    details = ["rows: int = -1", "newest_ms: int = 0"] if has_details else []
+    module.add("message", values_name(part), [*details, "inexact: rf.u64 = 0", *values])
 
 
 def _declaration(module: Module, slot: Slot) -> str:
@@ -95,7 +97,9 @@ def _read_window(own: str, slot: Slot, positions: Mapping[Feature, int]) -> list
     return lines
 
 
-def write_actor(module: Module, plan: Plan, part: Part, features: Mapping[str, Feature], *, is_live: bool) -> str:
+def write_actor(
+    module: Module, plan: Plan, part: Part, features: Mapping[str, Feature], *, is_live: bool, has_details: bool = True
+) -> str:
     """`features` are by name. Returns the name of the class."""
     places = {name: at for name, (owner, at) in plan.places().items() if owner is part}
     positions = {features[name]: at for at, name in {at: name for name, at in places.items()}.items()}
@@ -112,9 +116,13 @@ def write_actor(module: Module, plan: Plan, part: Part, features: Mapping[str, F
         else:
             before += _read_latest(own, slot, positions)
     send = f"ctx.tell({plan.answer_set!a}, m.ticket, out)" if is_live else "ctx.reply(out)"
-    after += ["out.rows, out.newest_ms = self.rows, self.newest_ms"]
+    after += ["out.rows, out.newest_ms = self.rows, self.newest_ms"] if has_details else []
     body = [f"out = {values_name(part)}()", *when("m.mode & steps.READ", before), *when("m.mode & steps.COUNT", adds)]
-    body += when("m.mode & steps.READ", [*after, send]) if is_live else [*when("m.mode & steps.READ", after), send]
+    if not is_live and part.stream == plan.answered and part.by != part.on:
+        # An event counts under one key and reads another, and a replay needs a reply to both messages.
+        body += [*when("m.mode & steps.READ", after), send]
+    else:
+        body += when("m.mode & steps.READ", [*after, send])
     if is_live:
         # A full set refuses a row without telling its sender, so the entry counts the rows that have come.
         confirmed = f"Confirmed({plan.number_of(part.stream)}, m.ticket // {plan.lanes})"

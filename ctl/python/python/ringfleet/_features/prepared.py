@@ -54,6 +54,7 @@ class Prepared:
     ) -> None:
         self.source, self.rows, self.name = source, Spool(memory_bytes), name or source.schema.name
         self.first_nanos, self.last_nanos, self.zones = 2**63, -1, set[bool]()
+        self.is_in_order = True
         self._inputs, self._columns = list(inputs), list(dict.fromkeys(columns))
         kinds = source.schema.columns
 
@@ -98,6 +99,7 @@ class Prepared:
                 kept |= {name: _plain(it, rows)} if it.is_plain else picked(rows.columns, name, name)
             self.rows.add(batch_of(kept))
             if len(rows.nanos):
+                self.is_in_order &= bool(self.last_nanos <= rows.nanos[0] and (rows.nanos[:-1] <= rows.nanos[1:]).all())
                 self.first_nanos = min(self.first_nanos, int(rows.nanos.min()))
                 self.last_nanos = max(self.last_nanos, int(rows.nanos.max()))
                 self.zones |= {rows.has_zone} - {None}  # type: ignore[arg-type]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import warnings
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -13,18 +13,17 @@ from typing import Any
 from .. import _history, _keys, _native
 from .._compiler.package import build
 from .._errors import InvalidError
-from .._progress import metered
 from .._reading import Reading
 from .._types import Table
 from .batches import Spool, batch_of, columns_of, has_texts_only, is_in_memory, picked, reader_of, spread
 from .cleaning import OnSkip, Rows, Skips, Source
 from .code import Module
-from .computing import RAISED, Step, Steps
+from .computing import RAISED, Step, Steps, replies
 from .definition import Definition
 from .functions import Function
 from .part_code import row_name
 from .plan import Part
-from .prepared import OWN, Prepared, compare_times, has_key, key_form, key_names, keyed_rows, part_rows
+from .prepared import NANOS, OWN, Prepared, compare_times, has_key, key_form, key_names, keyed_rows, part_rows
 from .steps import COUNT, ERRORS, READ
 
 _IS_GOOD = f"{OWN}is_good"
@@ -53,24 +52,39 @@ def details_of(name: str, at: int, rows: Any, newest_ms: Any, inexact: Any) -> d
 class _Replies:
     """Those of one part, in the order of the rows that have asked."""
 
-    def __init__(self, answers: _native.Answers) -> None:
+    def __init__(self, batches: Iterable[Any]) -> None:
         import pyarrow
 
-        self._answers = answers
-        self._unread = pyarrow.table(self._next())
-
-    def _next(self) -> Table:
-        batches = self._answers.read()
-        assert batches is not None
-        return Table(batches)
+        self._batches = iter(batches)
+        self._unread = pyarrow.Table.from_batches([next(self._batches)])
 
     def take(self, count: int) -> dict[str, Any]:
         import pyarrow
 
         while len(self._unread) < count:
-            self._unread = pyarrow.concat_tables([self._unread, pyarrow.table(self._next())])
+            self._unread = pyarrow.Table.from_batches([*filter(len, self._unread.to_batches()), next(self._batches)])
         taken, self._unread = self._unread.slice(0, count), self._unread.slice(count)
-        return columns_of(batch_of(columns_of(taken)))
+        return {
+            name: it.chunk(0) if it.num_chunks == 1 else it.combine_chunks() for name, it in columns_of(taken).items()
+        }
+
+
+class _Past:
+    """Batches in the order of time, which are given out up to one time after another."""
+
+    def __init__(self, batches: Iterable[Any]) -> None:
+        self._batches = iter(batches)
+        self._rest = next(self._batches)
+
+    def before(self, nanos: int) -> Iterator[Any]:
+        """At least one batch."""
+        while True:
+            count = int(self._rest[NANOS].to_numpy().view("int64").searchsorted(nanos - 1, "right"))
+            taken, self._rest = self._rest.slice(0, count), self._rest.slice(count)
+            yield taken
+            if len(self._rest) or (following := next(self._batches, None)) is None:
+                return
+            self._rest = following
 
 
 def _both_keys(batch: Any, part: Part) -> Any:
@@ -81,11 +95,11 @@ def _both_keys(batch: Any, part: Part) -> Any:
     return numpy.column_stack([has_key(columns, part.by), has_key(columns, part.on)]).ravel()
 
 
-def _interleaved(asked: Prepared, part: Part) -> Iterator[Any]:
+def _interleaved(asked: Iterable[Any], part: Part) -> Iterator[Any]:
     import numpy
     import pyarrow
 
-    for batch in asked.rows:
+    for batch in asked:
         both = pyarrow.Table.from_batches(
             [part_rows(batch, part, part.by, COUNT), part_rows(batch, part, part.on, READ)]
         )
@@ -160,36 +174,51 @@ class _Job:
                 )
         return asked, whole
 
-    def _run(self, actor: type, part: Part, asked: Prepared, counted: Prepared) -> _Replies:
-        def given(batches: Iterator[Any]) -> tuple[Reading, object]:
-            reading = Reading(row_name(part), reader_of(batches), key_names(part), {})
-            return reading, reading.source(None)
+    def _slices(self, asked: Prepared, counted: Prepared) -> Iterator[tuple[Iterable[Any], Iterable[Any]]]:
+        """The counted and the asked batches of one period after another. Unless they are in order, there is one period."""
+        if not (asked.is_in_order and counted.is_in_order):
+            yield counted.rows, asked.rows
+            return
+        past = _Past(counted.rows)
+        for batch in asked.rows:
+            end_nanos = batch[NANOS][-1].value + self.options.allow_exact_matches if len(batch) else 0
+            yield past.before(end_nanos), [batch]
 
-        history = []
-        if counted is not asked:
-            history = [given(keyed_rows(counted.rows, part, part.by, COUNT))]
-            events = keyed_rows(asked.rows, part, part.on, READ, has_inputs=False)
-        elif part.by == part.on:
-            events = keyed_rows(asked.rows, part, part.by, COUNT | READ)
-        else:
-            events = _interleaved(asked, part)
+    def _run(self, actor: type, part: Part, asked: Prepared, counted: Prepared) -> Iterator[Any]:
+        """A part's replies, in at least one batch."""
+
+        def reading(batches: Iterator[Any]) -> Reading:
+            return Reading(row_name(part), reader_of(batches), key_names(part), {})
+
+        actors = _native.Actors(build(actor), _keys.NUMBERS)
         settings = _history.settings(key_form(asked, part.on), "at_ms", None, self.options.memory_mib)
-        with metered(False) as meter:
-            call = _native.answer_events(
-                (build(actor), _keys.NUMBERS), history, given(events), settings, meter, self.options.allow_exact_matches
-            )
-            return _Replies(call.wait()[0])
+        for past, batches in self._slices(asked, counted):
+            history = []
+            if counted is not asked:
+                history = [reading(keyed_rows(past, part, part.by, COUNT))]
+                events = keyed_rows(batches, part, part.on, READ, has_inputs=False)
+            elif part.by == part.on:
+                events = keyed_rows(batches, part, part.by, COUNT | READ)
+            else:
+                events = _interleaved(batches, part)
+            yield from replies(actors, history, reading(events), settings, sees_ties=self.options.allow_exact_matches)
 
-    def _values(self, part: Part, replies: _Replies, batch: Any) -> dict[str, Any]:
+    def _stored(self, batches: Iterator[Any]) -> Spool:
+        spool = Spool(self.settings.memory_bytes)
+        for batch in batches:
+            spool.add(batch)
+        return spool
+
+    def _values(self, part: Part, own: _Replies, batch: Any) -> dict[str, Any]:
         """A part's reply to each good row of a batch."""
         import numpy
 
         reads = has_key(columns_of(batch), part.on)
         if self.labels is not None or part.stream != self.plan.answered or part.by == part.on:
-            return spread(replies.take(int(reads.sum())), reads)
+            return spread(own.take(int(reads.sum())), reads)
         exists = _both_keys(batch, part)
         is_read = numpy.tile([False, True], len(batch))[exists]
-        return spread({name: it.filter(is_read) for name, it in replies.take(int(exists.sum())).items()}, reads)
+        return spread({name: it.filter(is_read) for name, it in own.take(int(exists.sum())).items()}, reads)
 
     def _steps(self) -> Steps:
         def write(name: str, function: Function, module: Module, target: str, values: Mapping[str, str]) -> list[str]:
@@ -218,7 +247,7 @@ class _Job:
                 self.raised.update({(name, error): count for error, count in counts if count})
 
     def batches(self) -> tuple[Source, Iterator[Any]]:
-        steps, classes = self._steps(), self.definition.offline(self.plan)
+        steps, classes = self._steps(), self.definition.offline(self.plan, has_details=self.options.details)
         asked, whole = self._asked()
         counted = {self.plan.answered: asked} if self.labels is None else {}
         for name in dict.fromkeys(it.stream for it in self.plan.parts if it.stream not in counted):
@@ -228,11 +257,13 @@ class _Job:
         compare_times(
             {repr(name): it for name, it in counted.items()} | ({} if self.labels is None else {"the labels": asked})
         )
-        replies = [self._run(classes[f"Part{it.number}"], it, asked, counted[it.stream]) for it in self.plan.parts]
-        return asked.source, self._joined(asked, whole, replies, steps, counted)
+        runs = [self._run(classes[f"Part{it.number}"], it, asked, counted[it.stream]) for it in self.plan.parts]
+        # Only one part has its actors in memory at a time.
+        parts = [_Replies(it if it is runs[-1] else self._stored(it)) for it in runs]
+        return asked.source, self._joined(asked, whole, parts, steps, counted)
 
     def _joined(
-        self, asked: Prepared, whole: Spool, replies: list[_Replies], steps: Steps, counted: dict[str, Prepared]
+        self, asked: Prepared, whole: Spool, parts: list[_Replies], steps: Steps, counted: dict[str, Prepared]
     ) -> Iterator[Any]:
         import numpy
         import pyarrow
@@ -242,7 +273,7 @@ class _Job:
         for batch, original in zip(asked.rows, whole, strict=True):
             passed, columns, details = columns_of(original), columns_of(batch), dict[str, Any]()
             is_good = passed.pop(_IS_GOOD).to_numpy(zero_copy_only=False)
-            values = {it.number: self._values(it, own, batch) for it, own in zip(self.plan.parts, replies, strict=True)}
+            values = {it.number: self._values(it, own, batch) for it, own in zip(self.plan.parts, parts, strict=True)}
             for part in self.plan.parts:
                 self._count_inexact(part, values[part.number]["inexact"])
             for name, (part, at) in places.items():
