@@ -30,8 +30,9 @@ DEFAULT_ROWS = ["tells", "batched-asks", "link"]
 LOOP = ["<?ringfleet_node::agent::Agent>?::work", "<?ringfleet_node::agent::Agent>?::turn"]
 ACTORS = 100_000
 WARM_MESSAGES = 200_000
-# Callgrind translates all code again when it begins to count.
-SETTLE_SECONDS = 2
+# Callgrind stalls a process when it begins to count, which detaches channels from their trunks. They stay out for up to 3.2 s.
+SETTLE_SECONDS = 4
+DETACHED = "ringfleet_agent_trunk_detached_total"
 RATIO_MAX = 1.5
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -106,8 +107,8 @@ def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> Co
     """Waits until the row is under way, and returns its instructions per message."""
     (name, has_client), nodes = ROWS[row], nodes_of(bench)
 
-    def messages() -> float:
-        return sum(node.metric(name) for node in nodes)
+    def messages(metric: str = name) -> float:
+        return sum(node.metric(metric) for node in nodes)
 
     def wait_for(total: float) -> float:
         deadline = time.monotonic() + 600
@@ -121,15 +122,20 @@ def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> Co
     asked = messages() + ACTORS * has_client
     started = wait_for(asked + 1)
     wait_for(asked + WARM_MESSAGES)
+    pids, end = [node.pid for node in nodes] + [bench] * has_client, started + options.seconds + options.warm_up
+    for pid in pids:
+        command(pid, "instrumentation", "on")
+    before, detached = -1.0, messages(DETACHED)
+    while before != detached and time.monotonic() + options.seconds + 2 * SETTLE_SECONDS < end:
+        time.sleep(SETTLE_SECONDS)
+        before, detached = detached, messages(DETACHED)
 
     def of_process(pid: int) -> Cost:
-        command(pid, "instrumentation", "on")
-        time.sleep(SETTLE_SECONDS)
         first = messages()
         command(pid, "zero")
         time.sleep(options.seconds)
         last = messages()
-        if time.monotonic() + 1 > started + options.seconds + options.warm_up:
+        if time.monotonic() + 1 > end:
             raise SystemExit(f"{row} may have ended while it was counted; raise --warm-up")
         cost = dump(pid, folder)
         command(pid, "instrumentation", "off")
@@ -138,7 +144,9 @@ def count(bench: int, row: str, options: argparse.Namespace, folder: Path) -> Co
         return Cost(cost.total / (last - first), cost.loop / (last - first))
 
     with ThreadPoolExecutor() as pool:
-        costs = list(pool.map(of_process, [node.pid for node in nodes] + [bench] * has_client))
+        costs = list(pool.map(of_process, pids))
+    if before != messages(DETACHED):
+        print(f"{row} was not steady: channels have left their trunks", file=sys.stderr)
     return Cost(sum(cost.total for cost in costs), sum(cost.loop for cost in costs))
 
 
@@ -157,7 +165,7 @@ def measure(options: argparse.Namespace, shards: int, folder: Path) -> dict[str,
                 found = re.match(r"measuring (\S+) on ", line)
                 if found and found[1] in options.rows:
                     figures[found[1]] = count(process.pid, found[1], options, folder)
-                    print(f"{found[1]} at {shards} shards: {figures[found[1]].total:.0f}", file=sys.stderr)
+                    print(f"{found[1]} at {shards} shards: {figures[found[1]]}", file=sys.stderr)
         except BaseException:
             os.killpg(process.pid, signal.SIGTERM)
             raise
@@ -172,7 +180,7 @@ def arguments(words: list[str]) -> argparse.Namespace:
     parser.add_argument("--rows", nargs="+", choices=ROWS, default=DEFAULT_ROWS)
     parser.add_argument("--shards", nargs="+", type=int, default=[8, 4096], help="each is compared with the first")
     parser.add_argument("--seconds", type=int, default=10, help="how long each row is counted")
-    parser.add_argument("--warm-up", type=int, default=10, help="seconds that each row runs longer than that")
+    parser.add_argument("--warm-up", type=int, default=30, help="seconds that each row runs longer than that")
     parser.add_argument("--keep", type=Path, help="a folder that keeps callgrind's profiles")
     return parser.parse_args(words)
 
