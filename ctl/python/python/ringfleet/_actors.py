@@ -46,9 +46,7 @@ def _zero_of(cls: type, name: str) -> object:
 
 def _declare(cls: type[_T], kind: Literal["record", "message", "actor"], frame: FrameType) -> type[_T]:
     if tuple in cls.__mro__:
-        raise InvalidError(
-            f"`{cls.__name__}` is a tuple, but @rf.{kind} makes a dataclass; remove the base `NamedTuple`"
-        )
+        raise InvalidError(f"`{cls.__name__}` is a tuple, but @rf.{kind} makes a dataclass; remove the base `NamedTuple`")
     for name, annotation in _annotations.of_class(cls).items():
         if "ClassVar" in str(annotation):
             continue
@@ -126,9 +124,7 @@ def message(cls: type[_T]) -> type[_T]:
 
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(dataclasses.field,))
-def actor(
-    name: str, *, max_sends: int = 8, key_type: _keys.GivenKeyType | None = None
-) -> Callable[[type[_T]], type[_T]]:
+def actor(name: str, *, max_sends: int = 8, key_type: _keys.GivenKeyType | None = None) -> Callable[[type[_T]], type[_T]]:
     """Makes an actor type. Its fields are its state, of at most 4,096 bytes, and its methods `on_...` its handlers.
 
     A handler takes a message, whose annotation says which, and may take a [`Ctx`][ringfleet.Ctx]. A field without a

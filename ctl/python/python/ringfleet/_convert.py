@@ -153,9 +153,7 @@ def column_names(table: Any) -> list[str] | None:
 
 def noted_indexes(table: Any) -> list[str]:
     """The names of the indexes that an Arrow table has only as a note by pandas."""
-    if not any(
-        is_a(table, *it) for it in (("pyarrow", "Table"), ("pyarrow", "RecordBatch"), ("pyarrow.dataset", "Dataset"))
-    ):
+    if not any(is_a(table, *it) for it in (("pyarrow", "Table"), ("pyarrow", "RecordBatch"), ("pyarrow.dataset", "Dataset"))):
         return []
     indexes = (table.schema.pandas_metadata or {}).get("index_columns", ())
     names = (it.get("name") for it in indexes if isinstance(it, dict))

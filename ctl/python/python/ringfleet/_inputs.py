@@ -115,9 +115,7 @@ class Inputs:
         self.columns = names if columns is None else [str(name) for name in columns]
         if columns is not None and len(self.columns) != len(self.features):
             raise InvalidError(f"the model has {len(self.features)} features; name as many columns in `features`")
-        if any(
-            positions_of(names, name) and at not in positions_of(names, name) for at, name in enumerate(self.columns)
-        ):
+        if any(positions_of(names, name) and at not in positions_of(names, name) for at, name in enumerate(self.columns)):
             raise InvalidError(f"`features` must be in the model's order: {', '.join(names)}")
         self._category_values = category_values
         # What the last batch that told has said, by feature.

@@ -49,9 +49,7 @@ def account(ended: Ended, timing: Timing | None = None, late: _native.Batches | 
         if skipped:
             warnings.warn(f"{skipped} of the rows were skipped; {see}", stacklevel=3)
         if untimely:
-            warnings.warn(
-                f"{untimely} rows were late and were not sent; EventTime(on_late=...) gets them", stacklevel=3
-            )
+            warnings.warn(f"{untimely} rows were late and were not sent; EventTime(on_late=...) gets them", stacklevel=3)
         return rows
     error.rows = rows
     raise error
