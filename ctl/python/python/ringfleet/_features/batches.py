@@ -17,7 +17,7 @@ from .._reading import paths_of
 from .._types import Table
 
 BATCH_ROWS = 1 << 16
-_TEXT_BLOCK_BYTES = 4 << 20
+_TEXT_BLOCK_BYTES, _HEAD_BLOCK_BYTES = 4 << 20, 64 << 10
 _FORMATS = {
     ".parquet": "parquet",
     ".pq": "parquet",
@@ -112,13 +112,13 @@ def _of_csv(file: Path, delimiter: str, wanted: Collection[str], is_whole: bool)
     import pyarrow
     from pyarrow import csv
 
-    def opened(types: dict[str, Any], names: list[str], ragged: list[int] | None = None) -> Any:
+    def opened(types: dict[str, Any], names: list[str], ragged: list[int] | None = None, block: int = 0) -> Any:
         def note(row: Any) -> str:
             # The header is the row 1.
             (ragged if ragged is not None else []).append(row.number - 2)
             return "skip"
 
-        reading = csv.ReadOptions(block_size=_TEXT_BLOCK_BYTES, use_threads=False)
+        reading = csv.ReadOptions(block_size=block or _TEXT_BLOCK_BYTES, use_threads=False)
         values = csv.ConvertOptions(
             column_types=types, include_columns=names, null_values=[""], strings_can_be_null=True
         )
@@ -126,7 +126,11 @@ def _of_csv(file: Path, delimiter: str, wanted: Collection[str], is_whole: bool)
         return csv.open_csv(file, reading, parsing, values)
 
     types = dict.fromkeys(wanted, pyarrow.string())
-    guessed = opened(types, []).schema
+    try:
+        # Arrow parses a whole block for the schema, and a short one is enough for the names.
+        guessed = opened(types, [], block=0 if is_whole else _HEAD_BLOCK_BYTES).schema
+    except pyarrow.ArrowInvalid:
+        guessed = opened(types, []).schema
     others = [it for it in guessed if it.name not in wanted] if is_whole else []
     # Arrow guesses from the first block, and fails at a later value of another type.
     ladders = {it.name: [it.type, pyarrow.float64(), pyarrow.string()] for it in others}
