@@ -1,5 +1,7 @@
 //! Sets and messages by name, with JSON fields, for clients that do not link the actor types.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +46,19 @@ pub fn fault_name(failure: Failure) -> Option<String> {
     let importing = || (failure == Failure::IMPORTING).then(|| "import_unfinished".to_owned());
     Fault::from_code(failure.fault).map(|fault| fault.to_string()).or_else(importing)
 }
+
+/// The layouts that a thread keeps. Making one takes several times as long as using it for a message.
+const KEPT_LAYOUTS_MAX: usize = 64;
+
+struct KeptLayout {
+    /// While it lives, no other message has this address.
+    _ty: Arc<TypeReport>,
+    /// The address of the message's report, and the size of the payload unless it is the present one.
+    id: (usize, Option<usize>),
+    layout: Rc<Layout>,
+}
+
+thread_local!(static KEPT_LAYOUTS: RefCell<Vec<KeptLayout>> = const { RefCell::new(Vec::new()) });
 
 /// A set and its actor type.
 #[derive(Clone, Debug)]
@@ -116,6 +131,25 @@ impl NamedSet {
         keys.within(&self.view).with_option("key_form=")
     }
 
+    /// That of one of the type's messages, or of a payload of it with so many bytes.
+    fn layout(&self, message: &MessageReport, bytes: Option<usize>) -> Rc<Layout> {
+        let id = (std::ptr::from_ref(message).addr(), bytes);
+        KEPT_LAYOUTS.with_borrow_mut(|kept| {
+            if let Some(found) = kept.iter().find(|it| it.id == id) {
+                return found.layout.clone();
+            }
+            if kept.len() == KEPT_LAYOUTS_MAX {
+                kept.remove(0);
+            }
+            let layout = Rc::new(match bytes {
+                Some(bytes) => Layout::of_payload(&self.ty, message, bytes),
+                None => Layout::of_message(&self.ty, message),
+            });
+            kept.push(KeptLayout { _ty: self.ty.clone(), id, layout: layout.clone() });
+            layout
+        })
+    }
+
     /// The kind and layout of a message that the set handles.
     pub fn handled(&self, name: &str) -> Result<(u16, Layout), LookupError> {
         let message = self.ty.handles.iter().find(|message| message.name == name).ok_or_else(|| {
@@ -123,7 +157,7 @@ impl NamedSet {
             let (set, message) = (self.view.name.clone(), name.to_owned());
             LookupError::UnknownMessage { set, message, known: known.join(", ") }
         })?;
-        Ok((message.kind, Layout::of_message(&self.ty, message).keyed(&self.key_columns)))
+        Ok((message.kind, Layout::clone(&self.layout(message, None)).keyed(&self.key_columns)))
     }
 
     /// A message that the set replies with or publishes.
@@ -134,7 +168,7 @@ impl NamedSet {
     /// The name and fields of a reply or a published message.
     pub fn decode(&self, kind: u16, payload: &[u8]) -> (String, Value) {
         let decoded = self.sent(kind).and_then(|message| {
-            Some((message.name.clone(), Layout::of_payload(&self.ty, message, payload.len()).decode(payload).ok()?))
+            Some((message.name.clone(), self.layout(message, Some(payload.len())).decode(payload).ok()?))
         });
         decoded.unwrap_or_else(|| undecoded(kind, payload))
     }
