@@ -72,31 +72,12 @@ impl BatchBuilder {
         self.layout.check(bytes).is_ok()
     }
 
-    /// Adds rows whose key is 0, or after an error none. It copies numbers a column at a time.
+    /// Adds rows with the key 0, a column at a time. If one is too short, none is added.
     pub fn extend(&mut self, rows: &[&[u8]]) -> Result<(), MessageError> {
         self.layout.check(rows.iter().map(|row| row.len()).min().unwrap_or(usize::MAX))?;
-        if !(self.layout.summaries.is_empty() && self.offsets.is_empty()) {
-            return rows.iter().try_for_each(|row| self.push(0, None, row));
-        }
-        rows.iter().for_each(|_| self.keys.push(0, None));
-        self.len += rows.len();
-        for (field, column) in self.layout.fields.iter().zip(&mut self.columns) {
-            let (range, is_number) = (field.range(), matches!(field.kind, Kind::Number(_)));
-            match column {
-                Column::Numbers(buffer, _) if is_number && range.len() == 8 => gather::<8>(rows, range.start, buffer),
-                Column::Numbers(buffer, _) if is_number && range.len() == 4 => gather::<4>(rows, range.start, buffer),
-                other => rows.iter().for_each(|row| other.push(&field.kind, &row[field.range()])),
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds rows with the key 0, a column at a time.
-    pub fn extend(&mut self, rows: &[&[u8]]) -> Result<(), MessageError> {
         if !self.layout.summaries.is_empty() {
             return rows.iter().try_for_each(|row| self.push(0, None, row));
         }
-        self.layout.check(rows.iter().map(|row| row.len()).min().unwrap_or(usize::MAX))?;
         for (field, column) in self.layout.fields.iter().zip(&mut self.columns) {
             if let Column::Numbers(buffer, _) = column {
                 buffer.reserve(rows.len() * field.range().len());
@@ -166,12 +147,6 @@ fn push_all(layout: &Layout, columns: &mut [Column], bytes: &[u8]) {
     for (field, column) in layout.fields.iter().zip(columns) {
         column.push(&field.kind, &bytes[field.range()]);
     }
-}
-
-/// Copies of a constant size are single stores.
-fn gather<const BYTES: usize>(rows: &[&[u8]], offset: usize, buffer: &mut MutableBuffer) {
-    buffer.reserve(rows.len() * BYTES);
-    rows.iter().for_each(|row| buffer.extend_from_slice(&row[offset..][..BYTES]));
 }
 
 fn finish_all(layout: &Layout, columns: &mut [Column]) -> (Fields, Vec<ArrayRef>) {
