@@ -28,6 +28,7 @@ mod storage;
 mod streams;
 mod supplement;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -178,6 +179,8 @@ impl Agent {
                     break Ended::Stopped;
                 }
                 tokio::task::yield_now().await;
+                // The next turn serves every wake-up so far, and most come from the loop's own pumps. One that stayed would cost an idle turn.
+                pin!(self.notify.notified()).enable();
                 continue;
             }
             // A timer that is due earlier costs one turn more; setting it with every wait would cost more.
