@@ -1,6 +1,6 @@
 //! The CPU time of a node's tasks, by the stage of a message's way that they serve. `ringfleet bench features` prints it.
 //!
-//! Tasks share the runtime's threads, so the thread's CPU clock is read around each poll. That takes two system calls, and is off
+//! Tasks share the runtime's threads, so the thread's CPU clock is read around each poll. That takes up to two system calls, and is off
 //! unless [`VARIABLE`] is set. Like a process's CPU time, the totals belong to the process.
 
 use std::cell::Cell;
@@ -20,12 +20,32 @@ pub const VARIABLE: &str = "RINGFLEET_STAGE_TIMES";
 /// The labels of the stages, in their order.
 const LABELS: [&str; 6] = ["link", "loop", "pump", "journal", "output", "checkpoint"];
 
+/// A thread that was timed less than this ago is taken to have run since. Leaving its core and coming back seldom takes less.
+const UNINTERRUPTED: Duration = Duration::from_micros(10);
+
 static IS_ON: LazyLock<bool> = LazyLock::new(|| std::env::var_os(VARIABLE).is_some_and(|value| value == "1"));
 static TOTALS_NS: [AtomicU64; LABELS.len()] = [const { AtomicU64::new(0) }; LABELS.len()];
 
 thread_local! {
     /// The stage that this thread works for, and its CPU time when it began to.
     static CURRENT: Cell<Option<(Stage, Duration)>> = const { Cell::new(None) };
+    static LAST_READING: Cell<Reading> = const { Cell::new(Reading { at: Duration::ZERO, used: Duration::ZERO }) };
+}
+
+/// A thread's CPU time at a time of the monotonic clock.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    at: Duration,
+    used: Duration,
+}
+
+impl Reading {
+    /// The system call `read` costs about as much as a short poll, so those are timed by the monotonic clock. The next call evens out
+    /// what they were charged too much.
+    fn next(self, at: Duration, read: impl FnOnce() -> Duration) -> Self {
+        let passed = at.saturating_sub(self.at);
+        Self { at, used: if passed < UNINTERRUPTED { self.used + passed } else { read().max(self.used) } }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +74,11 @@ impl Stage {
 /// The CPU time that the calling thread has used.
 #[must_use]
 pub fn thread_cpu_time() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
+    read_clock(ClockId::ThreadCPUTime)
+}
+
+fn read_clock(clock: ClockId) -> Duration {
+    let time = clock_gettime(clock);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
@@ -66,7 +90,9 @@ pub(crate) fn totals() -> impl Iterator<Item = (&'static str, Duration)> {
 
 /// Charges the time so far to the thread's stage, which it returns, and goes on with `next`.
 fn switch(next: Option<Stage>) -> Option<Stage> {
-    let now = thread_cpu_time();
+    let reading = LAST_READING.get().next(read_clock(ClockId::Monotonic), thread_cpu_time);
+    LAST_READING.set(reading);
+    let now = reading.used;
     let (stage, since) = CURRENT.replace(next.map(|next| (next, now)))?;
     TOTALS_NS[stage as usize].fetch_add(now.saturating_sub(since).as_nanos() as u64, Ordering::Relaxed);
     Some(stage)
@@ -128,5 +154,21 @@ impl Executor for Timing {
 
     fn timer(&self, deadline: Instant) -> Pin<Box<dyn Timer>> {
         self.0.timer(deadline)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_stretches_take_no_system_call_and_the_sum_stays_that_of_the_cpu_clock() {
+        let us = Duration::from_micros;
+        let short = Reading { at: us(1_000), used: us(100) }.next(us(1_008), || unreachable!());
+        assert_eq!(short.used, us(108));
+        // The thread had run for only 5 of those 8 microseconds, and has slept since.
+        let slept = short.next(us(5_000), || us(105));
+        assert_eq!(slept.used, us(108));
+        assert_eq!(slept.next(us(9_000), || us(300)).used, us(300));
     }
 }
