@@ -311,7 +311,10 @@ impl Inbound {
 
     /// Ends the filters of a shard whose residence here ends. Their last acknowledgements are queued first.
     pub fn forget_shard(&mut self, shard: ShardId) {
-        self.forget_shards(|of| of == shard);
+        let slot_of = |source: u32| self.by_channel.get(&channel_key(source, shard)).copied();
+        let mut slots: Vec<u32> = (0..self.sources.len() as u32).filter_map(slot_of).collect();
+        slots.sort_unstable();
+        slots.into_iter().for_each(|slot| self.end_filter(slot));
     }
 
     /// Ends the filters of all shards that `gone` selects, as [`Inbound::forget_shard`] does.
@@ -319,18 +322,15 @@ impl Inbound {
         for slot in 0..self.filters.len() as u32 {
             let filter = self.filters[slot as usize];
             if filter.live && gone(filter.shard) {
-                self.queue(
-                    filter.source,
-                    Answer::Ack {
-                        shard: filter.shard,
-                        generation: filter.generation,
-                        accepted_through: filter.accepted,
-                        handled_through: filter.handled,
-                    },
-                );
-                self.drop_filter(slot);
+                self.end_filter(slot);
             }
         }
+    }
+
+    fn end_filter(&mut self, slot: u32) {
+        let Filter { source, shard, generation, accepted, handled, .. } = self.filters[slot as usize];
+        self.queue(source, Answer::Ack { shard, generation, accepted_through: accepted, handled_through: handled });
+        self.drop_filter(slot);
     }
 
     /// Forgets client sessions that were idle for too long.
