@@ -187,6 +187,8 @@ def arguments(words: list[str]) -> argparse.Namespace:
 
 def by_shards(options: argparse.Namespace) -> dict[int, dict[str, Cost]]:
     hide_auxiliary_vector()
+    if options.keep:
+        options.keep.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as temporary:
         return {shards: measure(options, shards, options.keep or Path(temporary)) for shards in options.shards}
 
