@@ -74,6 +74,8 @@ pub(crate) struct SetEntry {
     /// When its shards are next searched for idle actors.
     pub(crate) expiry_ns: u64,
     pub(crate) arena: SlotArena,
+    /// Whether each shard fits into one block.
+    pub(crate) has_small_shards: bool,
     /// Lane of each shard.
     pub(crate) routes: Box<[LaneIndex]>,
     /// The shards that this worker owns and that are open.
@@ -252,6 +254,7 @@ impl SetTable {
         let map = ShardMap::new(new.keys, new.shards);
         let layout = SlotLayout::for_shards(new.ty.map_or(0, |ty| ty.state_bytes), map.keys_per_shard());
         self.entries[at] = Some(Box::new(SetEntry {
+            has_small_shards: map.keys_per_shard() <= layout.first_of(1),
             map,
             ty: new.ty,
             code: None,

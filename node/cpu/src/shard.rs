@@ -43,6 +43,8 @@ pub(crate) struct Shard {
     pub(crate) gate_closed: bool,
     /// Actors it holds.
     pub(crate) live: u32,
+    /// A copy of `blocks[0]`, which spares a small shard the cache miss for its list.
+    first_block: Option<NonNull<u8>>,
     blocks: Vec<Option<NonNull<u8>>>,
     places: Places,
     actors_max: u32,
@@ -93,6 +95,7 @@ impl Shard {
             live: 0,
             actors_max,
             places,
+            first_block: None,
             blocks,
             blocks_taken: 0,
             charge,
@@ -124,8 +127,10 @@ impl Shard {
 
     #[inline]
     fn slot(&self, layout: &SlotLayout, index: u32) -> Option<SlotRef> {
-        let block = (*self.blocks.get(layout.block_of(index))?)?;
-        Some(layout.slot_in(block, index))
+        let at = layout.block_of(index);
+        // The branch is on the length, which the shards of a set mostly share. One on `at` would be mispredicted.
+        let block = if self.blocks.len() == 1 { self.first_block.filter(|_| at == 0) } else { *self.blocks.get(at)? };
+        Some(layout.slot_in(block?, index))
     }
 
     /// All slots, also vacant ones.
@@ -245,6 +250,7 @@ impl Shard {
         }
         let block = arena.take().map_err(|_| ShardFull)?;
         (self.blocks[at], self.blocks_taken) = (Some(block), blocks);
+        self.first_block = self.blocks[0];
         Ok(block)
     }
 

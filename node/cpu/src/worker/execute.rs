@@ -257,7 +257,7 @@ impl Core {
         NOTHING
     }
 
-    /// Fetches the shards of these slots, and their lists of blocks.
+    /// Fetches the shards of these slots, and the lists of those that may have several blocks.
     #[inline(never)]
     pub(super) fn warm_shards(&self, input: &Consumer<HeapRing>, slots: impl Iterator<Item = u32>) {
         for envelope in slots.map(|at| input.peek_ref(at)) {
@@ -265,7 +265,8 @@ impl Core {
                 && let Some(index) = entry.map.shard_of(envelope.to_key)
                 && let Some(shard) = entry.local[index.0 as usize].as_deref()
             {
-                prefetch(shard.blocks_line());
+                // Unlike the read that finds the list, a prefetch does not wait for the shard.
+                prefetch(if entry.has_small_shards { std::ptr::from_ref(shard).cast() } else { shard.blocks_line() });
             }
         }
     }
