@@ -45,7 +45,7 @@ pub(super) struct Snapshots {
     is_stale: bool,
     /// The failures of actors since the last snapshot.
     faults: Faults,
-    /// The search for failed shards visits every shard, so after one that found none the next waits until then.
+    /// The search for failed shards may visit every shard, so after one that found none the next waits until then.
     search_at: Instant,
 }
 
@@ -124,7 +124,7 @@ impl Snapshots {
         Some(load)
     }
 
-    fn shards_failed(&mut self, now: Instant, proto: &NodeProto) -> u32 {
+    fn shards_failed(&mut self, now: Instant, proto: &mut NodeProto) -> u32 {
         if now < self.search_at {
             return 0;
         }

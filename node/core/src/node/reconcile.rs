@@ -103,7 +103,10 @@ impl NodeProto {
 
     /// Shards that the view has here and that no device could take, until they are placed elsewhere.
     #[must_use]
-    pub fn shards_failed(&self) -> usize {
+    pub fn shards_failed(&mut self) -> usize {
+        if self.residence.is_complete() {
+            return 0;
+        }
         self.residence.shards_failed(|shard| {
             self.migrations.controls(shard) || self.durable.is_recovering(shard.set) || self.is_retyping(shard.set)
         })

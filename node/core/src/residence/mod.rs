@@ -248,6 +248,8 @@ pub(crate) struct Residence {
     resident_of: ShardTable<u32>,
     residents: Vec<Option<Resident>>,
     residents_free: Vec<u32>,
+    /// Whether a search has found every shard resident that the view has here, and none has left or been placed since.
+    is_complete: bool,
     /// Shards whose gate for clients is closed.
     gated: Vec<u32>,
     /// Whether a shard has stopped taking messages since [`Residence::take_stopped`].
@@ -285,6 +287,7 @@ impl Residence {
             resident_of: ShardTable::default(),
             residents: Vec::new(),
             residents_free: Vec::new(),
+            is_complete: false,
             gated: Vec::new(),
             has_stopped: false,
             device_epochs: IdMap::default(),

@@ -72,6 +72,7 @@ impl Residence {
     pub fn adopt(&mut self, view: &NodeView, effects: &mut Effects) {
         self.adopt_devices(view);
         self.placement = Default::default();
+        self.is_complete = false;
         for set in &view.sets {
             self.placement.add_set(set.set_id(), set.shards, Placed::default());
             self.add_set(set, effects);
@@ -113,6 +114,7 @@ impl Residence {
             rules: Rules::default(),
         });
         self.resident_of.add_set(id, set.shards, 0);
+        self.is_complete = false;
     }
 
     pub fn set_actor_memory(&mut self, bytes: u64) {

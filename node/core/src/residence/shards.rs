@@ -256,6 +256,7 @@ impl Residence {
     /// Forgets a shard whose filters have been forgotten.
     pub fn drop_resident(&mut self, slot: u32, resident: Resident) {
         assert!(resident.outstanding == 0, "C8: a shard is dropped only after everything accepted for it is done");
+        self.is_complete = false;
         if let Some(of) = self.resident_of.of_mut(resident.shard) {
             *of = 0;
         }
@@ -267,13 +268,22 @@ impl Residence {
         self.residents_free.push(slot);
     }
 
+    /// Whether every shard is resident that the view has here. While that lasts, the answer takes no search.
+    pub fn is_complete(&mut self) -> bool {
+        self.is_complete = self.is_complete || self.absent().next().is_none();
+        self.is_complete
+    }
+
+    fn absent(&self) -> impl Iterator<Item = (ShardId, &Placed)> {
+        let is_here = move |shard| self.resident_of.of(shard).is_some_and(|slot| *slot != 0);
+        let is_own = move |placed: &Placed| placed.resident && placed.incarnation == self.incarnation;
+        self.placement.iter().filter(move |&(shard, placed)| is_own(placed) && !is_here(shard))
+    }
+
     /// Counts the shards that the view has here and that are neither resident nor awaited.
     pub fn shards_failed(&self, is_awaited: impl Fn(ShardId) -> bool) -> usize {
-        let is_taken = |shard| self.resident_of.of(shard).is_some_and(|slot| *slot != 0) || is_awaited(shard);
         // A shard that is placed on a lost device waits for the coordinators to hear of the loss.
-        let is_lost = |placed: &Placed| self.is_on_lost(placed);
-        let is_own = |placed: &Placed| placed.resident && placed.incarnation == self.incarnation;
-        self.placement.iter().filter(|&(shard, placed)| is_own(placed) && !is_taken(shard) && !is_lost(placed)).count()
+        self.absent().filter(|&(shard, placed)| !is_awaited(shard) && !self.is_on_lost(placed)).count()
     }
 
     /// Has the device of a resident shard restore an image.
