@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Wake, Waker};
 
 use crate::common::*;
 use ringfleet_abi::hash::mix64;
@@ -292,6 +293,33 @@ fn a_sleeping_driver_is_woken_for_egress_progress_and_statuses() {
     sleep_until(&mut live, "the fence", |live| live.statuses.contains(&Status::Fenced));
     live.device.submit(Control::Stop).expect("room");
     sleep_until(&mut live, "the end", |live| live.statuses.contains(&Status::Stopped));
+}
+
+#[derive(Default)]
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn full_batches_wake_the_driver_after_half_a_ring_or_some_time_and_before_a_rest() {
+    // A batch has 16 messages, and the ring 64.
+    for (step_ms, expected) in [(0, [false, true, false, true, false]), (1, [true, true, true, false, false])] {
+        let mut rig = Rig::new(&tiny(1), &[counters(KeySpace::Dense { count: 8 })]);
+        let woken = Arc::new(Woken::default());
+        let waker = Waker::from(woken.clone());
+        assert_eq!(rig.device.push_ingress(&[tell::<Counter, _>(COUNTERS, 0, &Add { amount: 1 }); 48]), 48);
+        let wakes: [bool; 5] = std::array::from_fn(|_| {
+            rig.advance_ms(step_ms);
+            rig.device.watch(&waker);
+            rig.device.step(WorkerIndex(0));
+            woken.0.swap(false, Ordering::Relaxed)
+        });
+        assert_eq!((wakes, rig.device.ingress_done(WorkerIndex(0))), (expected, 48));
+    }
 }
 
 #[test]

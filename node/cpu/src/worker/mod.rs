@@ -225,6 +225,10 @@ pub(crate) struct Worker {
     /// When the last round began, and when the last that did something ended.
     last_round_ns: u64,
     published_ns: u64,
+    /// The `ingress_done` with which it last woke the driver, and when.
+    announced: (u64, u64),
+    /// Half of its ingress ring. The driver refills that while the worker handles the rest.
+    unannounced_max: u64,
     /// Rounds begun.
     rounds: u64,
     /// How long the spill has been too full for any input and has not moved.
@@ -470,6 +474,8 @@ impl Worker {
             counters_changed: true,
             last_round_ns: now_ns,
             published_ns: now_ns,
+            announced: (0, now_ns),
+            unannounced_max: u64::from(config.ingress_slots / 2),
             rounds: 0,
             stalled_ns: 0,
             crowded_ns: 0,

@@ -19,6 +19,9 @@ const STALL_STEP_NS_MAX: u64 = 10 * NS_PER_MS;
 const BATCHES_MAX: u32 = 8;
 pub(super) const BATCHES_NS_MAX: u64 = 2 * NS_PER_MS;
 
+/// For so long, full batches of ingress share one wake-up of the driver, each of which costs the agent a turn and an acknowledgement.
+const UNANNOUNCED_NS_MAX: u64 = NS_PER_MS / 2;
+
 pub(super) const OVERLOAD_NS: u64 = OVERLOAD_AFTER_MS * NS_PER_MS;
 
 /// Whose an input is.
@@ -35,7 +38,11 @@ impl Worker {
         self.rounds += 1;
         page.rounds.store(self.rounds, Ordering::Relaxed);
         let ended = self.one_round();
-        // What was published has woken the driver already; this is for rounds that end before they publish.
+        let done = self.core.out.counters.ingress_done;
+        if done != self.announced.0 && !matches!(ended, Round::Worked) {
+            (self.core.driver_news, self.announced) = (true, (done, self.last_round_ns));
+        }
+        // This is for rounds that end before they publish, and for the batches before a rest.
         if std::mem::take(&mut self.core.driver_news) {
             publish_fence();
             self.page.driver.wake();
@@ -277,7 +284,13 @@ impl Worker {
         let oldest_verdict = core.out.lanes[core.out.egress as usize].oldest_verdict();
         // A verdict that is still spilled holds the acknowledgement back: it would be read too late (C4).
         let done = oldest_verdict.map_or(core.ingress_taken, |at| at.min(core.ingress_taken));
-        core.driver_news |= done != core.out.counters.ingress_done;
+        let may_wait = taken >= self.batch
+            && done < self.announced.0 + self.unannounced_max
+            && now_ns < self.announced.1 + UNANNOUNCED_NS_MAX;
+        core.driver_news |= done != self.announced.0 && !may_wait;
+        if core.driver_news {
+            self.announced = (done, now_ns);
+        }
         core.out.counters.ingress_done = done;
         core.out.counters.timers_now = u64::from(core.timers.len());
         self.page.workers[core.index as usize].counters.publish(&core.out.counters);
