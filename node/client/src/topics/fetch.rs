@@ -11,7 +11,7 @@ use ringfleet_link::{Alpn, Connection, Expect, Role};
 use ringfleet_proto::control::MemberView;
 use ringfleet_proto::control::topics::{Entry, Home, Publisher, ReadCall, ReadReply, SEGMENT_SLOTS_MAX, TopicObject};
 use ringfleet_proto::wire::streams::slots;
-use ringfleet_runs::{Forms, Part, Queue};
+use ringfleet_runs::{Column, Forms, Part, Queue};
 
 use super::{Origin, Record};
 use crate::client::Client;
@@ -110,8 +110,7 @@ fn records(entry: Entry, publishers: Vec<Publisher>, messages: &Queue) -> Option
     }
     let (mut assembler, mut scratch) = (Box::<Assembler>::default(), [Envelope::default(); EXPANDED_AT_ONCE]);
     let mut records = Vec::with_capacity(messages.len().min(entry.segment.messages as usize));
-    let mut take = |slot: &Envelope| {
-        let Some((first, payload)) = assembler.push(slot) else { return Some(()) };
+    let mut take = |first: &Envelope, payload: &[u8]| {
         let (set, texts, origin) = sets.get(&first.from_set)?;
         records.push(Record {
             offset: entry.offset + records.len() as u64,
@@ -127,17 +126,74 @@ fn records(entry: Entry, publishers: Vec<Publisher>, messages: &Queue) -> Option
     };
     for part in messages.parts(0..messages.len()) {
         match part {
-            Part::Plain(slots) => slots.iter().try_for_each(&mut take)?,
+            Part::Plain(slots) => assemble(&mut assembler, slots, &mut take)?,
+            // The rows of a long run are its messages.
+            Part::Packed(run, slots) if run.layout().is_long() && run.is_whole(slots.clone()) => {
+                // An empty message ends one that was left unfinished.
+                let _ = assembler.push(&Envelope::default());
+                let width = run.layout().width(Column::Payload);
+                let payloads = run.column(Column::Payload, slots.clone()).chunks_exact(width);
+                for (first, payload) in run.envelopes(slots).step_by(run.stride()).zip(payloads) {
+                    take(&first, payload)?;
+                }
+            }
             Part::Packed(run, rows) => {
                 let mut rest = run.slice(rows);
                 while !rest.is_empty() {
                     let slots = &mut scratch[..rest.len().min(EXPANDED_AT_ONCE)];
                     rest.expand(slots);
                     rest.skip(slots.len());
-                    slots.iter().try_for_each(&mut take)?;
+                    assemble(&mut assembler, slots, &mut take)?;
                 }
             }
         }
     }
     (records.len() == entry.segment.messages as usize).then_some(records)
+}
+
+/// Gives `take` the first slot and the payload of each message that ends in these slots.
+fn assemble(
+    assembler: &mut Assembler,
+    slots: &[Envelope],
+    take: &mut impl FnMut(&Envelope, &[u8]) -> Option<()>,
+) -> Option<()> {
+    slots.iter().try_for_each(|slot| assembler.push(slot).map_or(Some(()), |(first, payload)| take(first, payload)))
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_proto::control::topics::Segment;
+    use ringfleet_runs::Run;
+
+    use super::*;
+
+    fn read(count: u32, messages: &Queue) -> Option<Vec<Record>> {
+        let entry = Entry { offset: 7, segment: Segment { messages: count, ..Segment::default() }, ..Entry::default() };
+        let publisher = Publisher { set: 1, name: "cards".to_owned(), key_texts: Vec::new(), schema: None };
+        records(entry, vec![publisher], messages)
+    }
+
+    #[test]
+    fn a_long_run_gives_the_records_of_its_slots_however_it_is_cut() {
+        for bytes in [33, 64, 80, 512] {
+            let message = |key: u8| {
+                let header =
+                    Envelope { from_set: 1, from_key: key.into(), hlc: key.into(), kind: 3, ..Envelope::default() };
+                Vec::from_iter(header.split(&Vec::from_iter((0..bytes).map(|at: usize| at as u8 ^ key))))
+            };
+            let slots = Vec::from_iter((0..4).flat_map(message));
+            let (run, expected) = (Run::of(&slots), read(4, &Queue::from_iter(slots.iter().copied())).unwrap());
+            assert!(run.layout().is_long());
+            for cut in 0..slots.len() {
+                let mut messages = Queue::from_iter(slots[..cut].iter().copied());
+                messages.push_run(run.slice(cut..slots.len()));
+                assert_eq!(read(4, &messages).as_ref(), Some(&expected), "{bytes} bytes, cut at {cut}");
+            }
+            // The slots around the run are no message.
+            let mut messages = Queue::from_iter([slots[0]]);
+            messages.push_run(run.clone());
+            slots[1..run.stride()].iter().for_each(|slot| messages.push(slot));
+            assert_eq!(read(4, &messages), Some(expected));
+        }
+    }
 }
