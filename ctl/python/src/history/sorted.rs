@@ -155,6 +155,10 @@ impl Sorter {
         Entry(&self.sorted.last[place * self.sorted.width..][..self.sorted.width])
     }
 
+    fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        self.sorted.last.chunks_exact(self.sorted.width).map(Entry)
+    }
+
     /// The places of that run's entries, in order.
     fn in_order(&self) -> Vec<usize> {
         const PLACE_BITS: u32 = u64::BITS - NANOS_BITS;
@@ -177,7 +181,10 @@ impl Sorter {
     fn in_order_of_keys(&self) -> Vec<usize> {
         let count = self.sorted.last.len() / self.sorted.width;
         let bits = (count + 2).ilog2().min(BUCKET_BITS_MAX);
-        let bucket_of = |place: usize| (scattered(self.entry(place).key()) >> (u64::BITS - bits)) as usize;
+        // The keys alone stay in the cache, and are all that is compared if the rows came by time.
+        let keys = Vec::from_iter(self.entries().map(|entry| scattered(entry.key())));
+        let came_by_time = self.entries().map(Entry::time).is_sorted();
+        let bucket_of = |place: usize| (keys[place] >> (u64::BITS - bits)) as usize;
         let (mut ends, mut places) = (vec![0_usize; 1 << bits], vec![0_usize; count]);
         for place in 0..count {
             ends[bucket_of(place)] += 1;
@@ -194,7 +201,12 @@ impl Sorter {
         }
         let mut start = 0;
         for end in ends {
-            places[start..end].sort_by_key(|place| Order::KeyAndTime.rank(self.entry(*place)));
+            let bucket = &mut places[start..end];
+            if came_by_time {
+                bucket.sort_by_key(|place| keys[*place]);
+            } else {
+                bucket.sort_by_key(|place| Order::KeyAndTime.rank(self.entry(*place)));
+            }
             start = end;
         }
         places
@@ -217,6 +229,10 @@ impl Sorter {
     pub fn finish(mut self) -> Result<Sorted> {
         if self.sorted.file.is_some() {
             self.spill().map_err(unstorable)?;
+        }
+        let order = self.sorted.order;
+        if self.sorted.file.is_none() && self.entries().map(|entry| order.rank(entry)).is_sorted() {
+            return Ok(self.sorted);
         }
         let mut last = Vec::with_capacity(self.sorted.last.len());
         for place in self.in_order() {
@@ -267,6 +283,27 @@ impl Sorted {
 }
 
 impl Cursor<'_> {
+    /// Skips the first entries, as long as `is_before` holds, which it does for no later one. Returns how many they are.
+    pub fn skip_first(&mut self, is_before: impl Fn(Entry<'_>) -> bool) -> Result<usize> {
+        let (width, last) = (self.sorted.width, &self.sorted.last);
+        let (mut low, mut high) = (0, last.len() / width);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            if is_before(Entry(&last[middle * width..][..width])) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        self.next = low * width;
+        // Runs in the file leave none in memory, and are read through.
+        while self.peek().is_some_and(&is_before) {
+            self.advance()?;
+            low += 1;
+        }
+        Ok(low)
+    }
+
     #[inline]
     pub fn peek(&self) -> Option<Entry<'_>> {
         let (words, next) = match self.heads.peek() {

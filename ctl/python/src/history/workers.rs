@@ -10,14 +10,14 @@ use ringfleet_records::{Key, Keys, shown_time};
 
 use super::replay::{Failure, Replay};
 use super::replies::{Answers, Replies, unanswered};
-use super::sorted::{Entry, scattered};
+use super::sorted::{Entry, Order, scattered};
 use super::{Counts, History};
 use crate::error::{Error, Kind, Result};
 use crate::keys::ShownKey;
 
 /// The rows between two updates of the progress meter.
 const METER_ROWS: usize = 1 << 16;
-/// Every worker reads all rows, so more workers gain little.
+/// Unless the rows are sorted by key, every worker reads them all, so more workers gain little.
 const WORKERS_MAX: usize = 8;
 /// Replies that a worker collects before it takes the lock.
 const PENDING_REPLIES_MAX: usize = 256;
@@ -169,6 +169,13 @@ impl Job<'_> {
         let mut horizon = watermarks.map_or(u64::MAX, |(_, rule)| rule.horizon(0));
         let (mut pending, mut buffer) = (PendingReplies::default(), [0; MESSAGE_BYTES_MAX]);
         let mut skipped = Skipped::default();
+        // Rows that are sorted by key are in the order of their workers too.
+        let is_by_key = labels.sorted.order == Order::KeyAndTime;
+        if is_by_key {
+            let is_before = |entry: Entry<'_>| shared.worker_of(entry.key()) < worker;
+            *step = next_event.skip_first(is_before)? + next_label.skip_first(is_before)?;
+        }
+        let is_after = |key: u64| is_by_key && shared.worker_of(key) > worker;
         loop {
             if step.is_multiple_of(METER_ROWS) {
                 counts.handled.fetch_max(*step as u64, Ordering::Relaxed);
@@ -186,6 +193,9 @@ impl Job<'_> {
             };
             if let Some(event) = next_event.peek().filter(is_due) {
                 let ((kind, bytes), key, time_ms) = (events.messages[event.input()], event.key(), event.time_ms());
+                if is_after(key) {
+                    break;
+                }
                 if let Some((kind, rule)) = watermarks.filter(|_| time_ms >= horizon) {
                     let watermark_ms = rule.watermark_of(time_ms);
                     horizon = rule.horizon(watermark_ms);
@@ -201,7 +211,7 @@ impl Job<'_> {
                 next_event.advance()?;
                 continue;
             }
-            let Some(label) = label else { break };
+            let Some(label) = label.filter(|it| !is_after(it.key())) else { break };
             if shared.worker_of(label.key()) == worker {
                 let ((kind, bytes), row) = (labels.messages[0], label.row() as usize);
                 let asked = replay.ask(label.key(), kind, label.payload(bytes), asking.is_event);
