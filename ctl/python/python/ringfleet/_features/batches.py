@@ -288,7 +288,12 @@ class Spool:
         return list(self.schema.names)
 
     def stream(self) -> object:
-        return reader_of(self).__arrow_c_stream__()
+        """A file is mapped, so a reader that keeps all batches needs no copy of it."""
+        import pyarrow
+
+        if self._file is None:
+            return reader_of(self).__arrow_c_stream__()
+        return pyarrow.ipc.open_stream(pyarrow.memory_map(self._path())).__arrow_c_stream__()
 
 
 def reader_of(batches: Iterable[Any]) -> Any:
