@@ -8,6 +8,7 @@ import collections
 import contextlib
 import gc
 import json
+import os
 import runpy
 import selectors
 import socket
@@ -23,10 +24,11 @@ import numpy as np
 import pandas as pd
 import pyarrow
 import ringfleet as rf
-from bench_actors import RUNS, Figure, cluster, main, rates, timed
+from bench_actors import RUNS, Figure, cluster, main, rates
 from bench_features import in_a_folder
 from job_data import assert_same
 from oracle import load
+from workload import cpu_ticks
 
 HANDBOOK = Path(__file__).parents[1] / "examples/handbook.py"
 CUSTOMERS, DAYS = 5000, 183
@@ -93,19 +95,24 @@ def growth(folder):
     yield Figure("Its peak memory", long_mib, "MiB", "a tenth", short_mib)
 
 
+def own_seconds(local):
+    """The CPU seconds so far of this process, of the commands that it has run, and of the cluster's processes."""
+    status = json.loads(local.run("-o", "json", "dev", "status", f"--dir={local.config.parent / 'dev'}"))
+    ticks = sum(cpu_ticks(Path(f"/proc/{it['pid']}")) for it in status)
+    return sum(os.times()[:4]) + ticks / os.sysconf("SC_CLK_TCK")
+
+
 def live_ringfleet(weeks):
     features = handbook()
     with cluster() as local:
         live = features.deploy(local.connect(timeout=600), shards=8)
-
-        def work():
-            # A week's labels arrive after its payments, in time for those of the next week.
-            for path in weeks:
-                live.send("payments", path)
-                live.send("labels", path)
-            local.run("checkpoint", "create")
-
-        _, seconds = timed(work)
+        before = own_seconds(local)
+        # A week's labels arrive after its payments, in time for those of the next week.
+        for path in weeks:
+            live.send("payments", path)
+            live.send("labels", path)
+        local.run("checkpoint", "create")
+        seconds = own_seconds(local) - before
         return live.answers().to_pandas(), seconds
 
 
