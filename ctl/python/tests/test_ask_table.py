@@ -47,7 +47,7 @@ def test_replies_have_the_order_and_index_of_the_rows_and_each_key_takes_its_row
 def test_a_row_without_a_reply_has_nulls_and_the_error_of_a_single_ask(bank):
     cluster, name = bank
     frame = pd.DataFrame({"key": [1, 1, 2, 1], "id": MOST, "cents": [MOST, 1, 5, 1]}, index=list("abcd"))
-    with pytest.warns(UserWarning, match="2 of 4 rows got no reply.* row 1: "):
+    with pytest.warns(UserWarning, match=r"2 of 4 rows got no reply; `failures\[1\]` is: "):
         replies = cluster.ask_table(name, "Pay", frame)
     assert replies.to_pandas()["id"].to_dict() == {"a": MOST, "b": None, "c": MOST, "d": None}
     assert replies.to_polars()["count"].to_list() == [1, None, 1, None]
@@ -82,6 +82,14 @@ def test_several_kinds_of_reply_each_have_their_columns(bank):
     assert rows[-1] == {"message": "Refused", "Paid.id": None, "Paid.count": None, "Refused.cents": -3}
     empty = cluster.ask_table(name, "Pay", table[:0], reply=["Paid", "Refused"]).to_arrow()
     assert (len(empty), empty.column_names) == (0, list(rows[0]))
+
+
+def test_a_reply_without_fields_gives_the_column_message(local):
+    edits = ("class Refused:\n    cents: int", "class Refused:\n    pass"), ("Refused(cents=m.cents)", "Refused()")
+    with local.connect() as cluster:
+        cluster.deploy(account(('"purse"', '"bare"'), *edits), shards=1)
+        replies = cluster.ask_table("bare", "Pay", pa.table({"key": [1, 2], "id": [1, 2], "cents": [-1, -1]}))
+    assert replies.to_arrow().to_pydict() == {"message": ["Refused", "Refused"]}
 
 
 def test_asyncio_gets_the_fields_of_a_new_version(local, bank, tmp_path):

@@ -21,7 +21,7 @@ _Failures: TypeAlias = tuple[list[tuple[str, str]], list[tuple[int, int]]]
 class Replies(Table):
     """The result of `ask_table`: a row for each row that was asked, in their order.
 
-    With several kinds of reply, the columns are `message` and `Name.field`.
+    With several kinds of reply, the columns are `message` and `Name.field`. A reply without fields gives `message`.
 
     Attributes:
         failures: Maps the number of each row without a reply, from 0, to the error that `ask` would have raised. The
@@ -50,7 +50,7 @@ def replies(asked: tuple[_native.Batches, _Failures, list[str]], table: object) 
     result.failures = {row: errors[at] for row, at in failed}
     if failed:
         row, at = failed[0]
-        doubts.append(f"{len(failed)} of {len(result)} rows got no reply, see `failures`; row {row}: {errors[at]}")
+        doubts.append(f"{len(failed)} of {len(result)} rows got no reply; `failures[{row}]` is: {errors[at]}")
     for doubt in doubts:
         warnings.warn(doubt, stacklevel=3)
     return result

@@ -164,7 +164,9 @@ impl<'a> Collector<'a> {
         if let ([], [only]) = (&self.messages[..], &self.set.ty.replies[..]) {
             self.messages.push(Message::new(self.set, only));
         }
-        let is_mixed = self.messages.len() > 1;
+        // A builder's first column is the key. A reply without fields would leave the table without columns.
+        let is_bare = matches!(&self.messages[..], [only] if only.builder.schema().fields().len() == 1);
+        let is_mixed = is_bare || self.messages.len() > 1;
         let mut fields = Vec::from_iter(is_mixed.then(|| Field::new("message", DataType::Utf8, true)));
         for Message { name, builder, .. } in &self.messages {
             for field in builder.schema().fields().iter().skip(1) {
