@@ -163,6 +163,8 @@ struct Facts {
     stall: Option<String>,
     /// Says why there is lag although both ends work.
     remark: Option<String>,
+    /// Names a likely mistake in the manifest.
+    warning: Option<String>,
     watermark_ms: Option<u64>,
     /// The partition that the others wait for in event time, and since when.
     waiting_for: Option<(u32, Instant)>,
@@ -262,6 +264,10 @@ impl Monitor {
 
     pub(crate) fn set_remark(&self, remark: Option<String>) {
         self.facts().remark = remark;
+    }
+
+    pub(crate) fn set_warning(&self, warning: Option<String>) {
+        self.facts().warning = warning;
     }
 
     /// Says why a sink that delivers at least once does not send messages as they are published.
@@ -376,7 +382,8 @@ impl Monitor {
             None if facts.stall.is_some() => (State::Backpressure, facts.stall.clone()),
             None if facts.has_backpressure => (State::Backpressure, Some(format!("waiting for {}", facts.destination))),
             None if facts.has_run => {
-                (State::Running, facts.remark(self.env.now(), self.env.wall_ms()).or_else(|| self.unmatched_route()))
+                let remark = facts.warning.clone().or_else(|| facts.remark(self.env.now(), self.env.wall_ms()));
+                (State::Running, remark.or_else(|| self.unmatched_route()))
             }
             None => (State::Starting, None),
         };

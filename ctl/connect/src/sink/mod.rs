@@ -15,6 +15,7 @@ mod live;
 mod parquet;
 mod relay;
 mod subscriber;
+mod tombstones;
 #[cfg(feature = "kafka")]
 mod values;
 #[cfg(feature = "webhook")]
@@ -123,6 +124,7 @@ async fn run_into<D: Destination>(
     tokio::select! {
         ran = running => ran,
         () = watching => Ok(()),
+        never = tombstones::watch(context, spec) => match never {},
     }
 }
 

@@ -33,8 +33,10 @@ pub(super) struct Kept {
 /// The key's text is left out: a node forgets it when the actor stops.
 fn mark(event: &Event) -> Mark {
     let (mut hasher, description) = (DefaultHasher::new(), &event.description);
-    (description.set_id.0, description.schema.digest, event.key, &event.message).hash(&mut hasher);
-    Mark { timestamp: event.timestamp.0, digest: hasher.finish() }
+    (description.set_id.0, event.key).hash(&mut hasher);
+    let publisher = hasher.finish();
+    (description.schema.digest, &event.message).hash(&mut hasher);
+    Mark { timestamp: event.timestamp.0, publisher, digest: hasher.finish() }
 }
 
 /// One attempt.
@@ -149,7 +151,8 @@ impl<'a, D: Destination> Relay<'a, D> {
     }
 }
 
-/// Writes the durable messages that have not left yet. An offset is stored once the destination has confirmed those that have, too.
+/// Writes the durable messages that have not left yet, or that an older one has followed. An offset is stored once the destination
+/// has confirmed the others too.
 pub(super) struct Durable<'r, 'a, D> {
     relay: &'r Relay<'a, D>,
     taken: u64,
@@ -171,7 +174,7 @@ impl<D: Destination> Destination for Durable<'_, '_, D> {
         let mut destination = destination.lock().await;
         let mut count = events.iter().take_while(|event| ledger.borrow_mut().pass(mark(event))).count();
         if count == 0 {
-            let missed = events.iter().take_while(|event| !ledger.borrow().was_live(mark(event))).count();
+            let missed = events.iter().take_while(|event| !ledger.borrow().may_pass(mark(event))).count();
             count = destination.write(&events[..missed]).await?;
             events[..count].iter().for_each(|event| ledger.borrow_mut().note_durable(mark(event)));
             self.relay.count(&destination, 0, count as u64);

@@ -166,16 +166,17 @@ fn an_alarm_leaves_at_once_and_once_and_a_restart_or_another_delivery_leaves_no_
             ensure!(event["key"] == "hall" && event["set"] == "sirens" && event.get("offset").is_none(), "{event}");
         }
         shop.takes_checkpoint().await?;
-        pager.gets(&cluster, 3..5).await?;
-        let counts = json!({ "is_live": true, "sent_live": 5, "sent_durable": 5, "undone": 0, "gaps": 0 });
-        sink.until(&cluster, |it| it["live"] == counts && it["delivered"] == 10 && it["lag"] == 0).await?;
+        // The missed alarms must not be the last ones of their key.
+        ensure!(pager.gets(&cluster, 3..10).await?[2..] == live[..], "a repeat differs from its original");
+        let counts = json!({ "is_live": true, "sent_live": 5, "sent_durable": 10, "undone": 0, "gaps": 0 });
+        sink.until(&cluster, |it| it["live"] == counts && it["delivered"] == 15 && it["lag"] == 0).await?;
         let metrics = ringfleet::http::get(&env, &sink.address, "/metrics", PATIENCE).await?;
         ensure!(
             metrics.contains(r#"ringfleet_connector_live_sent_total{connector="pager",from="live"} 5"#),
             "{metrics}"
         );
         let is_shown =
-            async || Ok(shop.ctl("connector status").await?.1.contains("5 sent live, 5 caught up, 0 undone"));
+            async || Ok(shop.ctl("connector status").await?.1.contains("5 sent live, 10 caught up, 0 undone"));
         cluster.until("the sink's report", is_shown).await?;
 
         shop.rings("sirens", 10..13).await?;

@@ -109,6 +109,25 @@ fn kafka_gets_a_message_before_its_checkpoint_and_a_change_of_delivery_leaves_no
 
 #[test]
 #[ignore = "full tier: pipeline"]
+fn a_missed_message_is_not_the_last_of_its_key_and_the_repeats_end() {
+    run(async |env| {
+        let (rig, broker) = (sales(&env).await?, Broker::mock(&env)?);
+        let topic = broker.topic("averages", 1).await?;
+        sell(&rig, 1..2)?;
+        let process = start(&rig, &broker.spec(&topic), LIVE).await?;
+        for (number, sent) in [(2, 1), (3, 4)] {
+            sell(&rig, number..number + 1)?;
+            process.caught_up("out", sent).await?;
+            checkpoint(&rig).await?;
+        }
+        let all = auctions(&broker.read(&topic, 1)?);
+        ensure!(all == [2, 1, 2, 3], "{all:?}");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "full tier: pipeline"]
 fn kafka_lacks_no_durable_message_after_a_kill_of_each_process() {
     run(async |env| {
         let mut broker = Broker::start(&env).await?;
@@ -217,6 +236,11 @@ fn a_message_that_is_named_as_a_tombstone_has_a_key_and_no_value() {
             let process = rig.connect(&sink_with(name, TOPIC, &format!("kafka: {}", broker.spec(&topic)), fields))?;
             rig.ctl("--deadline 60s checkpoint create")?;
             process.caught_up(name, 1).await?;
+            if fields.contains("Other") {
+                let warning = "no actor type publishes `Other` to nexmark.q4; its messages are: Average";
+                process.reports(name, "running", warning).await?;
+                ensure!(process.log().contains(warning), "{}", process.log());
+            }
             let record = broker.read(&topic, 1)?.remove(0);
             ensure!(record.key() == Some(&b"7"[..]) && record.payload().is_some() == has_value, "{record:?}");
         }

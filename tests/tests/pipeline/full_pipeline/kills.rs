@@ -88,8 +88,13 @@ impl Pipeline {
             sink("hook", ALERTS, &format!("webhook: {{url: '{}', batch_max: 10}}", webhook.url)),
         ];
         let manifests = manifests.concat();
+        let process = rig.connect(&manifests)?;
+        // An alert that a sink has missed would make it repeat later ones.
+        for name in ["live-kafka", "live-hook"] {
+            process.until(name, |it| it["live"]["is_live"] == true).await?;
+        }
         Ok(Self {
-            process: Some(rig.connect(&manifests)?),
+            process: Some(process),
             rig,
             broker,
             webhook,

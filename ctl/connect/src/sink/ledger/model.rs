@@ -17,6 +17,8 @@ enum Mistake {
     TrustsUnconfirmed,
     SweepsEarly,
     ForgetsDurable,
+    NeverRepeats,
+    KeepsRepeating,
 }
 
 /// What may go wrong in a run, beside gaps and full ledgers.
@@ -29,7 +31,7 @@ enum Faults {
 
 /// A message is its number. Each of three publishers has a clock of its own.
 fn mark(message: u64) -> Mark {
-    Mark { timestamp: 1 + message + message % 3 * 10, digest: message }
+    Mark { timestamp: 1 + message + message % 3 * 10, publisher: message % 3, digest: message }
 }
 
 #[derive(Default)]
@@ -79,14 +81,18 @@ impl World {
         self.subscription.take_if(|_| self.ledger.has_floor());
     }
 
-    fn forward(&mut self) {
+    fn forward(&mut self, mistake: Mistake) {
         if !self.ledger.has_room() {
             self.subscription = None;
         } else if let Some(queue) = &mut self.subscription {
             for message in queue.drain(..queue.len().min(BATCH)) {
                 if self.ledger.admits_live(mark(message)) {
                     self.unconfirmed.push(message);
+                    let was_displaced = self.ledger.newest.get(&(message % 3)).is_some_and(|it| it.is_displaced);
                     self.ledger.note_live(mark(message), self.index);
+                    if was_displaced && mistake == Mistake::KeepsRepeating {
+                        self.ledger.displace(message % 3);
+                    }
                     self.live += 1;
                 }
             }
@@ -105,12 +111,15 @@ impl World {
             self.end = self.topic.len();
         }
         for &message in self.topic[self.offset..self.end].iter().take(BATCH) {
-            let was_live = self.ledger.was_live(mark(message));
-            assert_eq!(self.ledger.pass(mark(message)), was_live);
-            if !was_live {
+            let may_pass = self.ledger.may_pass(mark(message));
+            assert_eq!(self.ledger.pass(mark(message)), may_pass);
+            if !may_pass {
                 self.unconfirmed.push(message);
                 if mistake != Mistake::ForgetsDurable {
                     self.ledger.note_durable(mark(message));
+                }
+                if mistake == Mistake::NeverRepeats {
+                    self.ledger.newest.clear();
                 }
             }
             self.offset += 1;
@@ -138,11 +147,28 @@ impl World {
         for _ in 0..3 {
             (0..4).for_each(|_| self.checkpoint());
             for _ in 0..self.published as usize / BATCH + 4 {
-                self.forward();
+                self.forward(mistake);
                 self.read(mistake);
             }
         }
         self.flush();
+    }
+
+    /// Whether a message has come again although its publisher's previous record was not an older one.
+    fn has_needless_repeat(&self) -> bool {
+        let (mut seen, mut last) = (BTreeSet::new(), [0; 3]);
+        self.received.iter().any(|&message| {
+            let previous = std::mem::replace(&mut last[message as usize % 3], message);
+            !seen.insert(message) && previous >= message
+        })
+    }
+
+    /// Whether a publisher's last record is a durable message, and not its latest. An undone one cannot be taken back.
+    fn ends_stale(&self) -> bool {
+        (0..3).any(|publisher| {
+            let last = |messages: &[u64]| messages.iter().copied().rfind(|message| message % 3 == publisher);
+            last(&self.received).is_some_and(|it| self.topic.contains(&it) && Some(it) != last(&self.topic))
+        })
     }
 }
 
@@ -157,7 +183,7 @@ fn run(rng: &mut Rng, faults: Faults, mistake: Mistake) -> Result<World, String>
         match steps[rng.below(steps.len() as u64) as usize] {
             0 => world.publish(),
             1 => world.checkpoint(),
-            2 => world.forward(),
+            2 => world.forward(mistake),
             3 => world.read(mistake),
             4 => world.flush(),
             5 if rng.below(2) == 0 => world.subscription = None,
@@ -177,9 +203,10 @@ fn run(rng: &mut Rng, faults: Faults, mistake: Mistake) -> Result<World, String>
     let undone = received.difference(&durable).count() as u64;
     let problems = [
         (!durable.is_subset(&received), "a durable message is missing"),
-        (faults != Faults::All && received.len() < world.received.len(), "a message was sent twice"),
+        (faults != Faults::All && world.has_needless_repeat(), "a message was sent twice"),
+        (world.ends_stale(), "a publisher's last record is stale"),
         (faults != Faults::All && world.undone != undone, "the count of undone messages is wrong"),
-        (!world.ledger.ahead.is_empty(), "the ledger keeps a message for ever"),
+        (!world.ledger.ahead.is_empty() || !world.ledger.newest.is_empty(), "the ledger keeps a message for ever"),
     ];
     match problems.into_iter().find(|(holds, _)| *holds) {
         Some((_, problem)) => Err(format!("{problem} (RINGFLEET_SEED={})", ringfleet_seed::seed())),
@@ -188,7 +215,7 @@ fn run(rng: &mut Rng, faults: Faults, mistake: Mistake) -> Result<World, String>
 }
 
 #[test]
-fn no_durable_message_is_missing_and_only_a_failure_repeats_one() {
+fn no_durable_message_is_missing_the_latest_comes_last_and_none_repeats_needlessly() {
     let mut rng = Rng::seeded();
     for faults in [Faults::None, Faults::Recoveries, Faults::All] {
         let worlds = Vec::from_iter((0..RUNS).map(|_| run(&mut rng, faults, Mistake::None).unwrap()));
@@ -205,9 +232,11 @@ fn contrast_each_mistake_is_found() {
         (Mistake::TrustsUnconfirmed, Faults::All, "is missing"),
         (Mistake::SweepsEarly, Faults::None, "sent twice"),
         (Mistake::ForgetsDurable, Faults::None, "sent twice"),
+        (Mistake::NeverRepeats, Faults::None, "is stale"),
+        (Mistake::KeepsRepeating, Faults::None, "sent twice"),
     ] {
         let mut rng = Rng::seeded();
-        let found = (0..RUNS).find_map(|_| run(&mut rng, faults, mistake).err());
-        assert!(found.as_ref().is_some_and(|problem| problem.contains(expected)), "{expected}: {found:?}");
+        let mut problems = (0..RUNS).filter_map(|_| run(&mut rng, faults, mistake).err());
+        assert!(problems.any(|problem| problem.contains(expected)), "no run says: {expected}");
     }
 }
