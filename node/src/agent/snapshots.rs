@@ -21,8 +21,10 @@ use crate::shared::{Shared, Snapshot};
 use crate::storage::Storage;
 use crate::tables::Tables;
 
-/// The least time between two snapshots. One more is taken this long after the loop has become idle.
-const INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// A snapshot is taken this long after the loop has become idle.
+const IDLE_DELAY: Duration = Duration::from_millis(20);
+/// The time between two snapshots of a loop that stays busy.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The parts of the agent that a snapshot reads.
 pub(super) struct Sources<'a> {
@@ -41,8 +43,8 @@ pub(super) struct Snapshots {
     env: Env,
     shared: Arc<Shared>,
     taken_at: Instant,
-    /// Whether the loop has made progress since the last snapshot.
-    is_stale: bool,
+    /// When the loop last made progress, if it has since the last snapshot.
+    progressed_at: Option<Instant>,
     /// The failures of actors since the last snapshot.
     faults: Faults,
     /// The search for failed shards may visit every shard, so after one that found none the next waits until then.
@@ -55,19 +57,19 @@ impl Snapshots {
             env: env.clone(),
             shared,
             taken_at: env.now(),
-            is_stale: true,
+            progressed_at: Some(Instant::ZERO),
             faults: Faults::default(),
             search_at: Instant::ZERO,
         }
     }
 
     pub fn mark_stale(&mut self) {
-        self.is_stale = true;
+        self.progressed_at = Some(self.env.now());
     }
 
     /// When the loop must wake up for a snapshot. An idle loop takes one with each of its regular turns.
     pub fn due(&self) -> Option<Instant> {
-        self.is_stale.then(|| self.taken_at + INTERVAL_MIN)
+        self.progressed_at.map(|at| (at + IDLE_DELAY).min(self.taken_at + BUSY_INTERVAL))
     }
 
     /// Keeps the failure of an actor, if the status reports one.
@@ -85,7 +87,7 @@ impl Snapshots {
         if now < self.due().unwrap_or(self.taken_at + TURN_MAX) {
             return None;
         }
-        (self.taken_at, self.is_stale) = (now, false);
+        (self.taken_at, self.progressed_at) = (now, None);
         let (ledger, counters, code_changes) =
             (from.proto.ledger(), from.devices.counters(), from.devices.code_changes());
         let shards_failed = self.shards_failed(now, from.proto);
