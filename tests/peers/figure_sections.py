@@ -67,6 +67,14 @@ def applications(args: argparse.Namespace) -> Figures:
             yield Figure(row["row"], row["per_second"], "edges/s", "SciPy", scipy[row["row"]])
 
 
+def events(args: argparse.Namespace) -> Figures:
+    (row,) = bench(args, "features", "--devices", "cpu:2")["rows"]
+    yield Figure("`bench features`, from producer to reader", row["per_second"], "events/s")
+    for stage, ns in row["stage_cpu_ns_per_event"].items():
+        yield Figure(f"Its stage `{stage}`", ns, "ns of CPU time")
+    yield from from_python(args, "bench_sizes.py")
+
+
 def simulations(args: argparse.Namespace) -> Figures:
     for words in [["wavesim"], ["wavesim", "--volume"], ["audio"], ["montecarlo"]]:
         for row in bench(args, "app", *words, "--devices", "cpu:1")["rows"]:
@@ -119,6 +127,11 @@ def shards(args: argparse.Namespace) -> Figures:
     for row, name in names.items():
         many, few = (timed[count][row]["node_cpu_seconds_per_million"] * 1000 for count in (4096, 8))
         yield Figure(f"{name}: CPU time of the nodes", many, "ns", "8 shards", few)
+    os.environ["RINGFLEET_STAGE_TIMES"] = "1"
+    staged = by("row", bench(args, "cluster", "--rows", "link,tells", "--shards", 4096, "--no-baselines")["rows"])
+    del os.environ["RINGFLEET_STAGE_TIMES"]
+    for row in ("link", "tells"):
+        yield Figure(f"{names[row]}: the loops' share of that time", staged[row]["loop_percent"], "%")
     counted = message_cost.by_shards(message_cost.arguments([args.ringfleet]))
     for row, name in names.items():
         many, few = (counted[count][row] for count in (4096, 8))
@@ -185,6 +198,7 @@ def pipelines(args: argparse.Namespace) -> Figures:
     for row in bench(args, "topics", "--duration", "5s"):
         name = f"A durable topic that gets one message in {row['one_in']}"
         yield Figure(name, row["durable"]["tells_per_second"], "tells/s", "live topic", row["baseline_tells_per_second"])
+    yield from from_python(args, "bench.py")
 
 
 def kafka(args: argparse.Namespace) -> Figures:
@@ -221,6 +235,10 @@ def windows(args: argparse.Namespace) -> Figures:
     return from_python(args, "bench_features.py", "live", "backfill", "sql")
 
 
+def jobs(args: argparse.Namespace) -> Figures:
+    return from_python(args, "bench_jobs.py")
+
+
 def tenants(args: argparse.Namespace) -> Figures:
     rows = by("name", bench(args, "tenants", "--rounds", 3, "--duration", "2s"))
     for row, name, unit, baseline in [
@@ -252,7 +270,7 @@ def tracing(args: argparse.Namespace) -> Figures:
 SECTIONS: dict[str, Callable[[argparse.Namespace], Figures]] = {
     section.__name__: section
     for section in (
-        *(applications, simulations, scoring, peers, cluster, shards, ask, durability),
-        *(migration, files, pipelines, kafka, uploaded, windows, tenants, tracing),
+        *(events, applications, simulations, scoring, peers, cluster, shards, ask, durability),
+        *(migration, files, pipelines, kafka, uploaded, windows, jobs, tenants, tracing),
     )
 }

@@ -50,13 +50,25 @@ def cells(figures: tuple[Figure, ...]) -> list[str]:
     return [first.row, ours, f"{first.baseline}: {theirs}", f"{ratio(median(ratios))}x{spread}"]
 
 
-def table(runs: list[Run]) -> str:
-    rows = [cells(figures) for figures in zip(*runs, strict=True)]
+def table(runs: list[Run], shown: set[tuple[str, str]] | None = None) -> str:
+    """`shown` has the baselines and units of the page so far. One that recurs there gets only its name and ratio."""
+    rows = []
+    for figures in zip(*runs, strict=True):
+        row, baseline = cells(figures), (figures[0].baseline, figures[0].unit)
+        if shown is not None:
+            row[2] = figures[0].baseline if baseline in shown else row[2]
+            shown.add(baseline)
+        rows.append(row)
     return "| | Ringfleet | Baseline | Ratio |\n|---|---|---|---|\n" + "".join(f"| {' | '.join(row)} |\n" for row in rows)
+
+
+def marked(page: str) -> list[str]:
+    """The names of the page's markers, in their order."""
+    return [name for _, name in MARKED_TABLE.findall(page)]
 
 
 def filled(page: str, blocks: dict[str, str]) -> str:
     """The page, with each block in place of the paragraph that starts with its marker."""
-    if unmatched := {name for _, name in MARKED_TABLE.findall(page)} ^ set(blocks):
-        raise ValueError(f"these sections lack a marker in the page, or a measurement: {', '.join(sorted(unmatched))}")
-    return MARKED_TABLE.sub(lambda match: match[1] + blocks[match[2]], page)
+    if unmatched := set(blocks) - set(marked(page)):
+        raise ValueError(f"these sections lack a marker in the page: {', '.join(sorted(unmatched))}")
+    return MARKED_TABLE.sub(lambda match: match[1] + blocks[match[2]] if match[2] in blocks else match[0], page)

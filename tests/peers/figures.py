@@ -1,7 +1,7 @@
 """Measures the CPU figures of docs/performance.md on one commit, then rewrites the page's tables and plots.
 
-Each run is saved in figures.json when it ends, so an interrupted script goes on where it stopped. Runs of another commit or machine
-are discarded. The page changes only when every section has all its runs.
+Each run is saved in figures.json when it ends, so an interrupted script goes on where it stopped. A section that is measured again
+loses its runs of another commit or machine.
 """
 
 import argparse
@@ -13,16 +13,18 @@ import sys
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import astuple
 from pathlib import Path
+from statistics import mode
 from typing import Any
 
 import compare
 from figure_sections import SECTIONS
-from figure_tables import Figure, filled, table
+from figure_tables import Figure, filled, marked, table
 from workload import PeerError
 
 ROOT = Path(__file__).resolve().parents[2]
 RESULTS = Path(__file__).with_suffix(".json")
 PAGE = ROOT / "docs/performance.md"
+METHOD = "commit {commit}, on {cores} cores ({processor}); runs of each row: {runs}"
 
 
 def git(*words: str) -> str:
@@ -61,11 +63,16 @@ def measure(section: str, args: argparse.Namespace) -> list[Figure]:
     return list(SECTIONS[section](args))
 
 
-def write_page(results: dict[str, Any], runs: int) -> None:
-    blocks = {name: table([[Figure(*row) for row in run] for run in saved[-runs:]]) for name, saved in results["sections"].items()}
-    method = "The wheel of commit {commit}, on {cores} cores ({processor}).".format(**results["origin"])
-    blocks["origin"] = f"{method} Runs of each row: {runs}.\n"
-    PAGE.write_text(filled(PAGE.read_text(encoding="utf-8"), blocks), encoding="utf-8")
+def write_page(results: dict[str, Any]) -> None:
+    """A table whose origin differs from that of the most tables says so in its header."""
+    page, blocks, shown = PAGE.read_text(encoding="utf-8"), {}, set[tuple[str, str]]()
+    methods = {name: METHOD.format(**saved["origin"], runs=len(saved["runs"])) for name, saved in results.items()}
+    usual = mode(methods.values())
+    for name in sorted(results, key=[*marked(page), *results].index):
+        block = table([[Figure(*row) for row in run] for run in results[name]["runs"]], shown)
+        blocks[name] = block if methods[name] == usual else f"| At {methods[name]} {block[2:]}"
+    blocks["origin"] = f"Unless a table says otherwise, it has the wheel of {usual}.\n"
+    PAGE.write_text(filled(page, blocks), encoding="utf-8")
     subprocess.run([sys.executable, ROOT / "docs/plots/draw.py"], check=True)
 
 
@@ -79,9 +86,7 @@ def main() -> None:
     args = compare.arguments(["--ringfleet", ringfleet, "--events", "1000000"])
     args.bench_kafka, args.bench_packages = drivers["bench-kafka"], drivers["packages"]
     results = json.loads(RESULTS.read_text(encoding="utf-8")) if RESULTS.exists() else {}
-    if results.get("origin") != origin():
-        results = {"origin": origin(), "sections": {}}
-    saved = {name: results["sections"].setdefault(name, []) for name in SECTIONS}
+    saved = {name: results[name]["runs"] if results.get(name, {}).get("origin") == origin() else [] for name in options.only}
     # Round by round, so that a slow phase of the machine does not get all runs of one section.
     for name in [name for run in range(options.runs) for name in options.only if len(saved[name]) <= run]:
         print(f"{name}, run {len(saved[name]) + 1}", file=sys.stderr)
@@ -93,11 +98,9 @@ def main() -> None:
             sys.exit(f"error: {name}: {error}")
         print(table([figures]), flush=True)
         saved[name].append([astuple(figure) for figure in figures])
+        results[name] = {"origin": origin(), "runs": saved[name]}
         RESULTS.write_text(json.dumps(results, ensure_ascii=False).replace("], [", "],\n[") + "\n", encoding="utf-8")
-    if lacking := [name for name, runs in saved.items() if len(runs) < options.runs]:
-        print(f"the page is unchanged, because these sections lack runs: {', '.join(lacking)}", file=sys.stderr)
-    else:
-        write_page(results, options.runs)
+    write_page(results)
 
 
 if __name__ == "__main__":

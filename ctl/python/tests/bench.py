@@ -1,6 +1,7 @@
-"""Compares `tell_table` with the Rust client's `tell_many`, and `ask_table` with it: bench.py RINGFLEET_BINARY [ROWS].
+"""Compares `tell_table` with the Rust client's `tell_many`, and `ask_table` with it: bench.py RINGFLEET_BINARY [--json].
 
 Use release builds of the binary and the wheel. The cluster, set and messages are those of `ringfleet bench files`.
+BENCH_ROWS sets the size.
 """
 
 import json
@@ -13,6 +14,7 @@ import time
 
 import pyarrow as pa
 import ringfleet
+from bench_actors import Figure, main
 
 MANIFEST = "{apiVersion: ringfleet.io/v1alpha1, kind: ActorSet, metadata: {name: c}, spec: {type: counter, shards: 64}}"
 PASSES = 5
@@ -42,8 +44,8 @@ def python_rates(rows: int) -> tuple[float, float]:
     return rows / statistics.median(told), rows / statistics.median(asked)
 
 
-def main() -> None:
-    rows = int(sys.argv[2]) if len(sys.argv) > 2 else 4_000_000
+def tables() -> list[Figure]:
+    rows = int(os.environ.get("BENCH_ROWS", "4000000"))
     with tempfile.TemporaryDirectory() as home:
         os.environ["RINGFLEET_CONFIG"] = f"{home}/config.yaml"
         os.environ.pop("RINGFLEET_CONTEXT", None)
@@ -54,9 +56,11 @@ def main() -> None:
             python, asks = python_rates(rows)
         finally:
             ctl("dev", "down", f"--dir={home}/dev")
-    print(f"Rust {rust:,.0f} rows/s, Python {python:,.0f} rows/s, ratio {python / rust:.2f}")
-    print(f"ask_table {asks:,.0f} rows/s, ratio to tell_table {asks / python:.2f}")
+    return [
+        Figure("`tell_table` in Python", python, "rows/s", "client tells", rust),
+        Figure("`ask_table`", asks, "rows/s", "`tell_table`", python),
+    ]
 
 
 if __name__ == "__main__":
-    main()
+    main(tables)
