@@ -86,7 +86,7 @@ def main() -> None:
     args = compare.arguments(["--ringfleet", ringfleet, "--events", "1000000"])
     args.bench_kafka, args.bench_packages = drivers["bench-kafka"], drivers["packages"]
     results = json.loads(RESULTS.read_text(encoding="utf-8")) if RESULTS.exists() else {}
-    saved = {name: results[name]["runs"] if results.get(name, {}).get("origin") == origin() else [] for name in options.only}
+    saved: dict[str, list[Any]] = {name: results[name]["runs"] if results.get(name, {}).get("origin") == origin() else [] for name in options.only}
     # Round by round, so that a slow phase of the machine does not get all runs of one section.
     for name in [name for run in range(options.runs) for name in options.only if len(saved[name]) <= run]:
         print(f"{name}, run {len(saved[name]) + 1}", file=sys.stderr)
