@@ -32,7 +32,7 @@ HOUR, SIX_HOURS = (300_000, 12), (3_600_000, 6)
 def mix64(x: Array) -> Array:
     for factor in (0xFF51AFD7ED558CCD, 0xC4CEB9FE1A85EC53):
         x = (x ^ (x >> 33)) * np.uint64(factor)
-    return x ^ (x >> 33)
+    return np.asarray(x ^ (x >> 33))
 
 
 def payments(events: int, cards: int, clients: int) -> Columns:

@@ -15,6 +15,7 @@ from typing import Any
 
 import ask_path
 import compare
+import features
 import flink_peer
 import graph
 import message_cost
@@ -68,8 +69,10 @@ def applications(args: argparse.Namespace) -> Figures:
 
 
 def events(args: argparse.Namespace) -> Figures:
-    (row,) = bench(args, "features", "--devices", "cpu:2")["rows"]
+    report = bench(args, "features", "--devices", "cpu:2", "--trees", features.TREES)
+    (row,) = report["rows"]
     yield Figure("`bench features`, from producer to reader", row["per_second"], "events/s")
+    yield Figure("The same by CPU time", row["per_cpu_second"], "events per CPU second", "Bytewax with XGBoost", features.rate(args, report))
     for stage, ns in row["stage_cpu_ns_per_event"].items():
         yield Figure(f"Its stage `{stage}`", ns, "ns of CPU time")
     yield from from_python(args, "bench_sizes.py")
