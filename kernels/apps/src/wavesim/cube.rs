@@ -37,9 +37,6 @@ pub struct Cube {
     setup: Setup,
     readings: Readings,
     pace: Pace,
-    /// Where messages are built. In scratch memory, `Cells` would let a GPU's worker run only one to three actors at a time.
-    face: Face,
-    cells: Cells,
 }
 
 #[handlers]
@@ -85,18 +82,15 @@ impl Cube {
     }
 
     fn on_cells_asked(&mut self, m: &CellsAsked, ctx: &mut Ctx) {
-        self.cells.step = self.pace.step;
+        let mut cells: Cells = ctx.scratch();
+        cells.step = self.pace.step;
         let is_even = self.pace.step & 1 == 0;
-        let count = count_answered(m, CUBE * CUBE * CUBE);
-        for i in par(0..count) {
+        for i in par(0..count_answered(m, CUBE * CUBE * CUBE)) {
             let at = m.first as usize + i;
             let (z, y, x) = (HALO + at / (CUBE * CUBE), HALO + at / CUBE % CUBE, HALO + at % CUBE);
-            self.cells.values[i] = if is_even { self.even[z][y][x] } else { self.odd[z][y][x] };
+            cells.values[i] = if is_even { self.even[z][y][x] } else { self.odd[z][y][x] };
         }
-        for i in par(count..CELLS) {
-            self.cells.values[i] = 0.0;
-        }
-        ctx.reply(&self.cells)
+        ctx.reply(&cells)
     }
 
     fn on_readings_asked(&mut self, _m: &ReadingsAsked, ctx: &mut Ctx) {
@@ -121,20 +115,21 @@ impl Cube {
         }
     }
 
-    fn send_faces(&mut self, ctx: &mut Ctx) {
-        self.face.step = self.pace.step;
+    fn send_faces(&self, ctx: &mut Ctx) {
+        let mut face: Face = ctx.scratch();
+        face.step = self.pace.step;
         for side in 0..6_usize {
             let neighbour = self.setup.neighbours[side];
             if neighbour == 0 {
                 continue;
             }
             if self.pace.step & 1 == 0 {
-                stencil::face3!(&mut self.face.values, &self.even, side);
+                stencil::face3!(&mut face.values, &self.even, side);
             } else {
-                stencil::face3!(&mut self.face.values, &self.odd, side);
+                stencil::face3!(&mut face.values, &self.odd, side);
             }
-            self.face.side = side as u32 ^ 1;
-            ctx.tell(Cube::at(neighbour as u64 - 1), &self.face);
+            face.side = side as u32 ^ 1;
+            ctx.tell(Cube::at(neighbour as u64 - 1), &face);
         }
     }
 

@@ -37,9 +37,6 @@ pub struct Tile {
     setup: Setup,
     readings: Readings,
     pace: Pace,
-    /// Where messages are built. In scratch memory, `Cells` would let a GPU's worker run only one to three actors at a time.
-    edge: Edge,
-    cells: Cells,
 }
 
 #[handlers]
@@ -88,18 +85,15 @@ impl Tile {
     }
 
     fn on_cells_asked(&mut self, m: &CellsAsked, ctx: &mut Ctx) {
-        self.cells.step = self.pace.step;
+        let mut cells: Cells = ctx.scratch();
+        cells.step = self.pace.step;
         let is_even = self.pace.step & 1 == 0;
-        let count = count_answered(m, TILE * TILE);
-        for i in par(0..count) {
+        for i in par(0..count_answered(m, TILE * TILE)) {
             let at = m.first as usize + i;
             let (y, x) = (HALO + at / TILE, HALO + at % TILE);
-            self.cells.values[i] = if is_even { self.even[y][x] } else { self.odd[y][x] };
+            cells.values[i] = if is_even { self.even[y][x] } else { self.odd[y][x] };
         }
-        for i in par(count..CELLS) {
-            self.cells.values[i] = 0.0;
-        }
-        ctx.reply(&self.cells)
+        ctx.reply(&cells)
     }
 
     fn on_readings_asked(&mut self, _m: &ReadingsAsked, ctx: &mut Ctx) {
@@ -124,20 +118,21 @@ impl Tile {
         }
     }
 
-    fn send_edges(&mut self, ctx: &mut Ctx) {
-        self.edge.step = self.pace.step;
+    fn send_edges(&self, ctx: &mut Ctx) {
+        let mut edge: Edge = ctx.scratch();
+        edge.step = self.pace.step;
         for side in 0..4_usize {
             let neighbour = self.setup.neighbours[side];
             if neighbour == 0 {
                 continue;
             }
             if self.pace.step & 1 == 0 {
-                stencil::face2!(&mut self.edge.values, &self.even, side);
+                stencil::face2!(&mut edge.values, &self.even, side);
             } else {
-                stencil::face2!(&mut self.edge.values, &self.odd, side);
+                stencil::face2!(&mut edge.values, &self.odd, side);
             }
-            self.edge.side = side as u32 ^ 1;
-            ctx.tell(Tile::at(neighbour as u64 - 1), &self.edge);
+            edge.side = side as u32 ^ 1;
+            ctx.tell(Tile::at(neighbour as u64 - 1), &edge);
         }
     }
 
