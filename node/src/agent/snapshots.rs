@@ -21,10 +21,8 @@ use crate::shared::{Shared, Snapshot};
 use crate::storage::Storage;
 use crate::tables::Tables;
 
-/// A snapshot is taken this long after the loop has become idle.
-const IDLE_DELAY: Duration = Duration::from_millis(20);
-/// The time between two snapshots of a loop that stays busy.
-const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+/// The least time between two snapshots. One more is taken this long after the loop has become idle.
+const INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 /// The parts of the agent that a snapshot reads.
 pub(super) struct Sources<'a> {
@@ -43,8 +41,8 @@ pub(super) struct Snapshots {
     env: Env,
     shared: Arc<Shared>,
     taken_at: Instant,
-    /// When the loop last made progress, if it has since the last snapshot.
-    progressed_at: Option<Instant>,
+    /// Whether the loop has made progress since the last snapshot.
+    is_stale: bool,
     /// The failures of actors since the last snapshot.
     faults: Faults,
     /// The search for failed shards may visit every shard, so after one that found none the next waits until then.
@@ -57,19 +55,19 @@ impl Snapshots {
             env: env.clone(),
             shared,
             taken_at: env.now(),
-            progressed_at: Some(Instant::ZERO),
+            is_stale: true,
             faults: Faults::default(),
             search_at: Instant::ZERO,
         }
     }
 
     pub fn mark_stale(&mut self) {
-        self.progressed_at = Some(self.env.now());
+        self.is_stale = true;
     }
 
     /// When the loop must wake up for a snapshot. An idle loop takes one with each of its regular turns.
     pub fn due(&self) -> Option<Instant> {
-        self.progressed_at.map(|at| (at + IDLE_DELAY).min(self.taken_at + BUSY_INTERVAL))
+        self.is_stale.then(|| self.taken_at + INTERVAL_MIN)
     }
 
     /// Keeps the failure of an actor, if the status reports one.
@@ -87,7 +85,7 @@ impl Snapshots {
         if now < self.due().unwrap_or(self.taken_at + TURN_MAX) {
             return None;
         }
-        (self.taken_at, self.progressed_at) = (now, None);
+        (self.taken_at, self.is_stale) = (now, false);
         let (ledger, counters, code_changes) =
             (from.proto.ledger(), from.devices.counters(), from.devices.code_changes());
         let shards_failed = self.shards_failed(now, from.proto);
