@@ -113,7 +113,7 @@ impl Test {
                     let short = text.rsplit_once('.').filter(|_| matches!(self, Self::Schema(..))).map(|it| it.1);
                     short.into_iter().chain([text.as_str()]).any(|it| is_among(values, Some(it.as_bytes())))
                 }
-                Found::Other => false,
+                Found::Record | Found::Other => false,
             },
         })
     }
@@ -177,8 +177,8 @@ impl Router {
             if let Some(finder) = within.map(|at| &mut self.finders[at]) {
                 let found = value.map(|value| finder.find(value)).transpose()?;
                 match found {
-                    Some(Found::Other) => {}
-                    Some(Found::Text(_)) => {
+                    Some(Found::Record) => {}
+                    Some(Found::Text(_) | Found::Other) => {
                         return Err(format!("routes[{at}]: {} is not a nested record", finder.name()).into());
                     }
                     _ => return Err(format!("routes[{at}]: the record has no {}", finder.name()).into()),
@@ -223,7 +223,7 @@ impl Router {
             let shown = match finder.found.as_ref()? {
                 Found::Nothing => "null".to_owned(),
                 Found::Text(text) => quoted(text),
-                Found::Other => "no text, number or bool".to_owned(),
+                Found::Record | Found::Other => "no text, number or bool".to_owned(),
             };
             Some(format!("{} is {shown}", finder.name()))
         }));

@@ -37,7 +37,9 @@ pub enum Found {
     Nothing,
     /// A text, or the spelling of a number, a bool or an enum's symbol.
     Text(String),
-    /// Any other value, such as a nested record.
+    /// A nested record, whose members are columns too.
+    Record,
+    /// Any other value, such as a list.
     Other,
 }
 
@@ -49,6 +51,7 @@ impl Found {
             Cell::Int(value) => Self::Text(value.to_string()),
             Cell::Float(value) => Self::Text(value.to_string()),
             Cell::Text(text) | Cell::Decimal(text) => Self::Text(text.to_string()),
+            Cell::Nested(value) if value.is_object() => Self::Record,
             _ => Self::Other,
         }
     }
@@ -79,10 +82,11 @@ impl JsonProbe {
         }
         if self.scanner.scan(text) {
             let row = self.scanner.row(text);
-            if row.token(0).starts_with(['{', '[']) {
-                return Ok(Found::Other);
-            }
-            return Converted(&self.embedded, row).cell(0).map(|cell| Found::of(&cell));
+            return match row.token(0).bytes().next() {
+                Some(b'{') => Ok(Found::Record),
+                Some(b'[') => Ok(Found::Other),
+                _ => Converted(&self.embedded, row).cell(0).map(|cell| Found::of(&cell)),
+            };
         }
         let object = JsonObject { object: &parse_object(text)?, text: text.as_bytes(), columns: &self.columns };
         Converted(&self.embedded, object).cell(0).map(|cell| Found::of(&cell))

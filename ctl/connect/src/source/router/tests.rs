@@ -94,6 +94,7 @@ fn defaults_hide_neither_a_tombstone_nor_a_missing_record() {
         ("7", r#"{"after": {}}"#, "0: 7 9"),
         ("7", r#"{"after": null}"#, "the record has no `after`"),
         ("7", r#"{"after": "{\"cents\": 5}"}"#, "`after` is not a nested record"),
+        ("7", r#"{"after": [1]}"#, "`after` is not a nested record"),
         ("7", "", "it is a tombstone"),
     ];
     check(routes, &cases);

@@ -27,7 +27,7 @@ fn debeziums_envelope_shows_the_same_in_avro_and_json() {
         (column("op"), text("r")),
         (column("source.table"), text("orders")),
         (column("source.txId"), text("742")),
-        (column("after"), Found::Other),
+        (column("after"), Found::Record),
         (column("before"), Found::Nothing),
         (column("before.id"), Found::Nothing),
         (column("no.such"), Found::Nothing),
@@ -55,14 +55,30 @@ fn an_avro_union_has_the_name_and_the_fields_of_its_branch() {
 }
 
 #[test]
+fn a_list_or_a_map_is_no_record_but_a_record_of_one_list_is() {
+    let all = |schema: &Schema, path: &[usize], record: &[u8]| {
+        ["list", "map", "record"].map(|name| find(schema, path, &column(name), record))
+    };
+    let expected = [Found::Other, Found::Other, Found::Record];
+    let list = json!({"name": "list", "type": {"type": "array", "items": "int"}});
+    let map = json!({"name": "map", "type": {"type": "map", "values": "int"}});
+    let record = json!({"name": "record", "type": {"type": "record", "name": "Inner", "fields": [list]}});
+    let outer = json!({"type": "record", "name": "Outer", "fields": [list, map, record]}).to_string();
+    assert_eq!(all(&Schema::parse(Language::Avro, &outer, &[]).unwrap(), &[], &[0, 0, 0]), expected);
+    let file = "syntax = 'proto3'; message Inner { repeated int32 list = 1; }
+        message Outer { repeated int32 list = 1; map<string, int32> map = 2; Inner record = 3; }";
+    assert_eq!(all(&Schema::parse(Language::Protobuf, file, &[]).unwrap(), &[1], &[26, 0]), expected);
+}
+
+#[test]
 fn a_protobuf_oneof_has_only_its_last_member_even_if_that_is_empty() {
     let file = "syntax = 'proto3'; package a; message Paid { int32 cents = 1; Kind kind = 2; } message Closed {} enum Kind { NONE = 0; CARD = 1; }
         message Event { oneof it { Paid paid = 1; Closed closed = 2; } Kind kind = 3; }";
     let schema = Schema::parse(Language::Protobuf, file, &[]).unwrap();
     let all = |record: &[u8]| ["paid", "closed", "kind"].map(|name| find(&schema, &[2], &column(name), record));
-    assert_eq!(all(&[10, 2, 8, 5, 24, 1]), [Found::Other, Found::Nothing, text("CARD")]);
+    assert_eq!(all(&[10, 2, 8, 5, 24, 1]), [Found::Record, Found::Nothing, text("CARD")]);
     // The enum has no value 7, but no route reads that field.
-    assert_eq!(all(&[10, 2, 16, 7])[0], Found::Other);
-    assert_eq!(all(&[10, 0, 18, 0]), [Found::Nothing, Found::Other, text("NONE")]);
+    assert_eq!(all(&[10, 2, 16, 7])[0], Found::Record);
+    assert_eq!(all(&[10, 0, 18, 0]), [Found::Nothing, Found::Record, text("NONE")]);
     assert_eq!([1, 2].map(|at| find(&schema, &[at], &Sought::SchemaName, &[])), [text("a.Closed"), text("a.Event")]);
 }

@@ -112,6 +112,7 @@ fn whole(message: &DynamicMessage, symbols: &Symbols) -> Result<Cell<'static>, E
         let midnight = connect::midnight(int(1).into(), int(2).into(), int(3).into());
         midnight.ok_or_else(|| damaged("a date is incomplete or impossible"))
     };
+    let is_untyped = matches!(symbols, Symbols::Untyped);
     Ok(match (Known::of(&descriptor), &fields[..]) {
         (Some(Known::Time), _) => Cell::Nanos(i128::from(int(1)) * SECOND + i128::from(int(2))),
         (Some(Known::TimeOfDay), _) => Cell::Nanos(clock(1)),
@@ -138,10 +139,8 @@ fn whole(message: &DynamicMessage, symbols: &Symbols) -> Result<Cell<'static>, E
         }
         (Some(Known::Wrapper), [_]) => leaf(message, &fields, symbols)?,
         // A list of lists needs such a message around each inner list.
-        (_, [only]) if only.is_list() || is_optional(&descriptor) => leaf(message, &fields, symbols)?,
-        _ if matches!(symbols, Symbols::Untyped) && !is_structured_time(&descriptor) => {
-            Cell::Nested(Cow::Owned(Map::new().into()))
-        }
+        (_, [only]) if (only.is_list() && !is_untyped) || is_optional(&descriptor) => leaf(message, &fields, symbols)?,
+        _ if is_untyped && !is_structured_time(&descriptor) => Cell::Nested(Cow::Owned(Map::new().into())),
         _ => {
             let symbols = if let Symbols::Numbers = symbols { &Symbols::Names(Vec::new()) } else { symbols };
             let member = |field: &[FieldDescriptor]| {
