@@ -6,8 +6,9 @@ import os
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, cast, final
+from typing import Any, cast, final
 
+from .._blocking import Connection
 from .._errors import InvalidError
 from .._event_time import milliseconds
 from .._history import Time
@@ -26,9 +27,6 @@ from .functions import Function, Where
 from .live import LiveFeatures
 from .skew import Skew, skew
 from .streams import FeatureStream
-
-if TYPE_CHECKING:
-    from .._blocking import Connection
 
 
 @final

@@ -11,9 +11,10 @@ import zlib
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Any, final
+from typing import Any, final
 
 from .. import _errors
+from .._blocking import Connection
 from .._convert import field
 from .._errors import ActorError, InvalidError, RefusedError, UnknownOutcomeError
 from .._history import Time, time_text
@@ -32,9 +33,6 @@ from .slots import slots_of
 from .status import deployed_plan, lost_rows, plan_hash
 from .steps import ASK, BEFORE_UNTIL, CAUSES, GET, TELL
 from .streams import FeatureStream
-
-if TYPE_CHECKING:
-    from .._blocking import Connection
 
 _KEY, _POSITION = "_ringfleet_key", "_ringfleet_position"
 # The rows of one call, which must be shorter than a deployment, and of which each wide one keeps an actor meanwhile.
