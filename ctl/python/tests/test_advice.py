@@ -119,7 +119,7 @@ CASES = [
     ("it takes (n)", "self.a = Point(1«, 2»«»)"),
     ("it takes (at_ms, value)", "self.last.add(«»«5, »1.0)"),
     ("it has add, count", "self.last.«push»«add»(5, 1.0)"),
-    ("define it with `def`", "M «f, g = lambda: 1, lambda: 2»«def f(): return 1»\nf()"),
+    ("define it with `def`", "M «async »«»def f(): return 1\nf()"),
     (
         "put it in a file",
         "M «exec('def on_ping(self, m: Ping): pass')»«def on_ping(self, m: Ping): pass»\nC on_ping = on_ping",
@@ -296,6 +296,10 @@ CASES = [
     ("use a plain field", "C k: int = «dataclasses.field(default=0, init=False)»«0»"),
     ("send its results", "M @rf.message\nM class M:\nM     v: «rf.Last = rf.Last(2)»«float = 0.0»\nctx.reply(M())"),
     ("rf.Sliding = rf.Sliding(...)", "C w: rf.Sliding«»« = rf.Sliding('1h')»"),
+    ("pass an int", "C w: rf.Rolling = rf.Rolling('1d', 8)\nself.w.sum(0, «datetime.timedelta(seconds=m.i)»«m.i * 1000»)"),
+    ("write it out", "C w: rf.Rolling = rf.Rolling('1d', 8)\nself.w.sum(0, '1h', closed=«self.name»«'left'»)"),
+    ("a greater length", "C w: rf.Rolling = rf.Rolling(«'1h'»«'1d'», 8)\nself.w.sum(0, '2h')"),
+    ("to `keep`", "C w: rf.Buckets = rf.Buckets('1d', '1h'«»«, keep=['variance']»)\nself.w.variance(0, '1h')"),
     ("rf.Bounded[str, 32]", "C s: «str»«rf.Bounded[str, 32]»"),
     ("use an int and constants", "M E = enum.Enum('E', [f'V{k}' for k in range(300)])\nC e: «E»«int»"),
     (
