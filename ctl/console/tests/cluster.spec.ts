@@ -1,6 +1,6 @@
 import { expect, type Page } from "@playwright/test";
 import { resolve } from "node:path";
-import type { Overview } from "../src/cluster/types";
+import type { Connector, Overview } from "../src/cluster/types";
 import { card, go, look, manifest, Site, stat, test } from "./support";
 
 const MARKUP = `<img src=x onerror="alert(1)">`;
@@ -88,6 +88,27 @@ test("a connector shows with its state and its lag", async ({ page }) => {
   const cells = page.getByRole("row", { name: /prompt/ }).getByRole("cell");
   await expect(cells).toHaveText(["prompt", "running", "0", "0", "0", /webhook/, "live", "0", "0", "0"]);
   await look(page, "connectors");
+});
+
+test("a source's routes and event time fit beside a live sink", async ({ page }) => {
+  // A source needs Kafka, so the page gets a report of the kind that the tests of routes check.
+  const common = { state: "running", reason: null, lag: 0, delivered: 1_234_567, dead_letters: 0, late: 0, age_ms: 0 };
+  const source: Connector = {
+    ...common,
+    name: "orders",
+    route: "kafka shop.public.orders -> orders",
+    watermark_ms: 1_767_225_600_000,
+    watermark_lag_ms: 2000,
+    counts: { diverted: { no_route: 4 }, dropped: { filtered: 17 } },
+  };
+  const live = { is_live: true, sent_live: 1_234_000, sent_durable: 567, undone: 0 };
+  const sink: Connector = { ...common, name: "pager", route: "alerts -> kafka alerts", watermark_ms: null, watermark_lag_ms: null, live };
+  await page.route("**/console/cluster/connectors", (route) => route.fulfill({ json: [source, sink] }));
+  await open(page, "viewer");
+  await go(page, "Connectors");
+  await expect(page.getByRole("columnheader")).toContainText(["Route", "Filtered", "No route", "Watermark", "Sends"]);
+  await expect(page.getByRole("row", { name: /orders/ }).getByRole("cell")).toContainText([source.route, "17", "4", "2026-01-01"]);
+  await look(page, "routes");
 });
 
 test("a traced message shows as a timeline, and can be found again in its set's list", async ({ page }) => {
