@@ -221,6 +221,10 @@ impl Coordinators {
         let limit = if declares_keys { deadline - self.env.now() } else { limit };
         let by_name = self.by_name && verb == AdminVerb::OpenSession;
         let reply = match self.request(AdminRequest { move_to, by_name, ..plain(verb) }, limit).await {
+            // A coordinator of release d847c48 refuses a field that it does not know. Only newer rules tell such sessions apart.
+            Err(CallError::Refused(refusal)) if by_name && refusal.code == RefusalCode::UpgradeRequired => {
+                Box::pin(self.request(plain(AdminVerb::OpenSession), deadline - self.env.now())).await?
+            }
             // An older coordinator sees the policy `skip` as `stop` with a number of restarts.
             Err(CallError::Refused(refusal))
                 if refusal.message.contains("max_restarts and window_ms")
