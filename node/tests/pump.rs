@@ -492,6 +492,71 @@ fn agent_pump_and_workers_wake_each_other() {
     crate::common::run(2, async |env| ask_by_ask(&env, cpu_device(&env, false), 300).await);
 }
 
+/// Counts how often it is woken.
+#[derive(Default)]
+struct Wakes(AtomicUsize);
+
+impl Wake for Wakes {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+mod wide {
+    use ringfleet_actor::prelude::*;
+    use ringfleet_actors::counter::Add;
+
+    #[actor(name = "test.wide", width = warp)]
+    #[derive(Default)]
+    pub struct Wide {
+        total: i64,
+    }
+
+    #[handlers]
+    impl Wide {
+        fn on_add(&mut self, m: &Add, _ctx: &mut Ctx) {
+            self.total += m.amount;
+        }
+    }
+}
+
+#[test]
+fn a_full_batch_wakes_the_driver_at_once_only_if_a_wide_actor_may_hold_up_the_next_round() {
+    for (type_index, expected) in [(0, 0), (1, 1)] {
+        let config = CpuDeviceConfig { workers: 1, batch: 4, ..CpuDeviceConfig::DEFAULT };
+        let types = [Counter::DESCRIPTOR, wide::Wide::DESCRIPTOR];
+        let mut device = CpuDevice::stepped(&config, &types, Arc::new(ManualClock::new(1, 1))).expect("a device");
+        let (set, keys, restart) = (SetId(1), KeySpace::Dense { count: 1 }, RestartMode::Stop);
+        for control in [
+            Control::AddSet {
+                set,
+                tag: 1,
+                type_index: Some(type_index),
+                keys,
+                shards: 1,
+                actors_per_shard: 1,
+                restart,
+            },
+            Control::Assign { shard: ShardId::new(set, ShardIndex(0)), epoch: Epoch(1), worker: WorkerIndex(0) },
+            Control::Lease { deadline_ns: u64::MAX },
+        ] {
+            device.submit(control).expect("room");
+        }
+        assert!(device.settle(10));
+
+        let (from, to) = (ActorId::client(SessionId(1), 0), ActorId::new(set, 0));
+        let add = Envelope::new(from, to, counter::Add::KIND, Flags::NONE, &1_i64.to_le_bytes()).expect("a payload");
+        assert_eq!(device.push_ingress(&[add; 8]), 8);
+        let wakes = Arc::new(Wakes::default());
+        device.watch(&Waker::from(wakes.clone()));
+        assert!(device.step(WorkerIndex(0)));
+        assert_eq!(device.counters(WorkerIndex(0)).ingress_done, 4);
+        assert_eq!(wakes.0.load(Ordering::Relaxed), expected, "type {type_index}");
+        assert!(device.settle(10));
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 1, "type {type_index} after its last batch");
+    }
+}
+
 /// What a [`Gpu`] has and says.
 #[derive(Debug, Default)]
 struct GpuState {

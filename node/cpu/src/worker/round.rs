@@ -286,7 +286,10 @@ impl Worker {
         let done = oldest_verdict.map_or(core.ingress_taken, |at| at.min(core.ingress_taken));
         let may_wait = taken >= self.batch
             && done < self.announced.0 + self.unannounced_max
-            && now_ns < self.announced.1 + UNANNOUNCED_NS_MAX;
+            && now_ns < self.announced.1 + UNANNOUNCED_NS_MAX
+            // The wake-up would wait for the next round, which a wide actor or a control can make long.
+            && !core.sets.has_wide
+            && self.control.poll() == 0;
         core.driver_news |= done != self.announced.0 && !may_wait;
         if core.driver_news {
             self.announced = (done, now_ns);
