@@ -436,11 +436,12 @@ impl Driver {
         // Under one lock, so that nothing is given up before it is taken.
         let mut state = self.shared.lock();
         let (in_flight, has_given_up) = (self.outbound.stats().queued_now, std::mem::take(&mut state.has_given_up));
+        let is_hurried = std::mem::take(&mut state.is_hurried);
         let load = Load {
             window: self.shared.window,
             in_flight,
             queued: state.slots().saturating_sub(in_flight),
-            is_urgent: has_given_up || !state.waiters.is_empty() || !state.parts.is_empty(),
+            is_urgent: is_hurried || has_given_up || !state.waiters.is_empty() || !state.parts.is_empty(),
             shards: if self.outbound.channels_in_trunks() > 0 { MIXED_SHARDS_MIN.into() } else { self.shards.len() },
             apart: match state.columns.last().map(|last| &last.columns) {
                 // The flag is down while a flush waits.

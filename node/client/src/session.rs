@@ -206,6 +206,8 @@ pub(crate) struct State {
     pub(crate) numbers: Numbers,
     /// Whether the driver has to look for asks and batches whose callers have stopped waiting.
     pub(crate) has_given_up: bool,
+    /// Whether a producer waits for its queued records, so that the driver must not let the queue grow.
+    pub(crate) is_hurried: bool,
     pub(crate) counters: Counters,
     /// Slots of outstanding messages beyond their first.
     continuations: u64,
@@ -569,6 +571,12 @@ impl Shared {
     /// Has the driver take back the asks whose callers have stopped waiting.
     pub(crate) fn give_up(&self) {
         self.lock().has_given_up = true;
+        self.work.notify_one();
+    }
+
+    /// Has the driver take the queue at once.
+    pub(crate) fn hurry(&self) {
+        self.lock().is_hurried = true;
         self.work.notify_one();
     }
 

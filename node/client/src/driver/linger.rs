@@ -42,7 +42,7 @@ pub(super) struct Load {
     /// Taken by the driver and not acknowledged.
     pub(super) in_flight: u64,
     pub(super) queued: u64,
-    /// An ask is queued, or has to be taken back.
+    /// An ask is queued or has to be taken back, or a producer waits.
     pub(super) is_urgent: bool,
     /// Of all sets.
     pub(super) shards: usize,

@@ -87,6 +87,7 @@ impl Shared {
 
     /// Waits until every shard has the positions that were sent. `wake` is that of [`run`].
     pub(super) async fn wait_until_confirmed(&self, wake: &Notify) -> Result<(), ProducerError> {
+        self.hurry();
         wake.notify_one();
         loop {
             let mut progress = std::pin::pin!(self.progress.notified());
@@ -101,6 +102,7 @@ impl Shared {
 
     /// Waits until the claim and all that was sent are durable. `wake` is that of [`run`].
     pub(super) async fn wait_until_durable(&self, wake: &Notify) -> Result<(), ProducerError> {
+        self.hurry();
         let mut ask_at = self.env.now();
         loop {
             let mut progress = std::pin::pin!(self.progress.notified());
