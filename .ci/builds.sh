@@ -14,9 +14,13 @@ with_clippy() {
     RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings "$@"
 }
 
-# workspace SUBCOMMAND CARGO_ARGS...
+# workspace SUBCOMMAND CARGO_ARGS...: with PARTS_WITHOUT_CLIPPY=1, it uses the build of a plain `cargo test --workspace`.
 workspace() {
-    with_clippy cargo "$1" --workspace "${@:2}"
+    if [[ "${PARTS_WITHOUT_CLIPPY:-}" == 1 ]]; then
+        cargo "$1" --workspace "${@:2}"
+    else
+        with_clippy cargo "$1" --workspace "${@:2}"
+    fi
 }
 
 # simulator SUBCOMMAND CARGO_ARGS...
