@@ -15,9 +15,15 @@ fn shipped() -> Vec<DeviceType> {
     device_types(&ringfleet_actors::types()).expect("shipped types have device code")
 }
 
+/// The time to optimise a kernel grows faster than its number of types, so each kernel gets only this many.
+const TYPES_PER_KERNEL: usize = 12;
+
+/// Compiles every shipped type into an optimised kernel.
 fn compiles_for(major: u32) {
-    let cubin = compile(&unit(&shipped(), major)).unwrap_or_else(|error| panic!("sm_{major}0: {error}"));
-    assert!(cubin.starts_with(b"\x7fELF"), "a cubin is an ELF file");
+    for types in shipped().chunks(TYPES_PER_KERNEL) {
+        let cubin = compile(&unit(types, major)).unwrap_or_else(|error| panic!("sm_{major}0: {error}"));
+        assert!(cubin.starts_with(b"\x7fELF"), "a cubin is an ELF file");
+    }
 }
 
 const TURING: Arch = Arch { major: 7, minor: 5 };
