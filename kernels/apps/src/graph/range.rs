@@ -28,8 +28,6 @@ pub const PIECES: usize = 4096;
 pub const GHOSTS: usize = 151_552;
 /// The words of a parcel.
 pub const PARCEL_WORDS: usize = 2048;
-/// The most words that travel as a [`Packet`].
-pub const PACKET_WORDS: usize = 62;
 /// The vertices of a page of results.
 pub const PAGE_VERTICES: usize = 32;
 /// The code of the fault for a second [`Assign`].
@@ -108,14 +106,6 @@ pub struct Parcel {
     at: u32,
     count: u32,
     words: [u32; PARCEL_WORDS],
-}
-
-/// A small parcel, as most are in a large graph. A GPU needs five more parallel loops to send and receive a bulk message.
-#[message]
-pub struct Packet {
-    at: u32,
-    count: u32,
-    words: [u32; PACKET_WORDS],
 }
 
 /// From a range to itself: send more parcels.
@@ -264,15 +254,6 @@ impl Range {
         self.compute_if_ready(ctx);
     }
 
-    fn on_packet(&mut self, m: &Packet, ctx: &mut Ctx) {
-        let at = m.at as usize;
-        for i in par(0..m.count as usize) {
-            self.known[at + i] = m.words[i];
-        }
-        self.received += 1;
-        self.compute_if_ready(ctx);
-    }
-
     #[completes(outcome)]
     fn reduced(&mut self, all: &Outcome, ctx: &mut Ctx) {
         let (damping, dangling) = (DAMPING as f64, all.dangling as f64 / RANK_UNIT);
@@ -370,29 +351,20 @@ impl Range {
         let words = ctx.table(WORDS);
         let view = self.view();
         let end = view.sends.min(self.sent + BURST);
-        let mut packet: Packet = ctx.scratch();
         for number in self.sent..end {
             let at = (view.parcels + 4 * number) as usize;
-            let (to, picks, count) = (words[at] as u64, words[at + 2] as usize, words[at + 3] as usize);
-            if count <= PACKET_WORDS {
-                for i in par(0..count) {
-                    packet.words[i] = self.known[words[picks + i] as usize];
-                }
-                packet.at = words[at + 1];
-                packet.count = count as u32;
-                ctx.tell(Range::at(to), &packet);
-            } else {
-                for i in par(0..count) {
-                    self.parcel.words[i] = self.known[words[picks + i] as usize];
-                }
-                // Zeroes over the rest of the last parcel, because those do not travel.
-                for i in par(count..self.parcel.count as usize) {
-                    self.parcel.words[i] = 0;
-                }
-                self.parcel.at = words[at + 1];
-                self.parcel.count = count as u32;
-                ctx.tell(Range::at(to), &self.parcel);
+            let (picks, count) = (words[at + 2] as usize, words[at + 3] as usize);
+            for i in par(0..count) {
+                self.parcel.words[i] = self.known[words[picks + i] as usize];
             }
+            // Zeroes over the rest of the last parcel, because those do not travel.
+            for i in par(count..self.parcel.count as usize) {
+                self.parcel.words[i] = 0;
+            }
+            self.parcel.at = words[at + 1];
+            self.parcel.count = count as u32;
+            let to = words[at] as u64;
+            ctx.tell(Range::at(to), &self.parcel);
         }
         self.sent = end;
         if end < view.sends {

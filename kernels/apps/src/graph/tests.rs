@@ -4,7 +4,7 @@ use ringfleet_actor::testing::TestRuntime;
 use super::csr::Csr;
 use super::forest::{self, Find, Forest, Parents, ParentsAsked, Root, Union};
 use super::layout::{Layout, TooLarge};
-use super::range::{Allow, GHOSTS, PACKET_WORDS, Page, Phase, Program, Range, RangeAsked, RangeStatus, Vertex, WORDS};
+use super::range::{Allow, GHOSTS, Page, Phase, Program, Range, RangeAsked, RangeStatus, Vertex, WORDS};
 use super::{UNREACHED, serial};
 
 const PROGRAM: Program = Program { rank_rounds: 3, products: 1, source: 1 };
@@ -70,14 +70,6 @@ fn graphs_with_hubs_give_the_serial_bits_however_they_are_cut() {
 fn a_range_gets_more_than_one_parcel_from_another() {
     let star: Vec<_> = (2200..4400).map(|leaf| (leaf, 0)).collect();
     computed(&unweighted(4400, &star), 2, Program { source: UNREACHED, ..PROGRAM });
-}
-
-#[test]
-fn the_largest_packet_and_the_smallest_parcel_arrive_whole() {
-    for leaves in [PACKET_WORDS as u32, PACKET_WORDS as u32 + 1] {
-        let star: Vec<_> = (100..100 + leaves).map(|leaf| (leaf, 0)).collect();
-        computed(&unweighted(200, &star), 2, Program { source: UNREACHED, ..PROGRAM });
-    }
 }
 
 #[test]
