@@ -134,7 +134,7 @@ def _note_waiting(definition: Definition, plan: Plan, serving: Scoring | None) -
         for name in (name for name, it in read if name in plan.waiting or definition.signature(name) != it):
             raise RefusedError(
                 f"the model that is serving reads {name!r}, and must go on until the new one's features are filled; "
-                "keep that feature as it is for now, and give a changed one another name"
+                "keep that feature as it is for now, and give a changed one another name, or deploy with reset=True, which discards the live state"
             )
         plan.scoring = serving
 

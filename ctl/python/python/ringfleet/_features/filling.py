@@ -145,11 +145,11 @@ def _has_doubtful_ties(prepared: Prepared, cuts: list[_End]) -> bool:
 
 def _misfit(rows: Prepared, cuts: list[_End], clocks: Sequence[Mapping[str, int]], loaded: Loaded) -> str | None:
     """Why the rows before the cuts are not the events that new parts have missed. They may begin earlier."""
-    name, advice = rows.name, "call `warm` when it has just the events that were sent, or with accept_gap=True"
+    name, advice = rows.name, "call `warm` when it has just the events that were sent, or `warm(history, accept_gap=True)`"
     if missed := [cut for cut, end in zip(cuts, _ends(rows.rows, len(cuts)), strict=True) if cut[1] and end < cut]:
         return (
             f"the new features count the events of {name!r} from {_shown(max(missed)[0])} on, and its history lacks "
-            "some before that; call `warm` when it has them all, or with accept_gap=True"
+            "some before that; call `warm` when it has them all, or `warm(history, accept_gap=True)`"
         )
     if _has_doubtful_ties(rows, cuts):
         return (
