@@ -452,15 +452,16 @@ fn nothing_of_a_session_overtakes_through_refusals_and_gates() {
                 rig.device.step(WorkerIndex(0));
             }
             rig.advance_ms(dice.below(4));
-            if dice.below(400) == 0 {
+            // The slow worker stands still until the first refusal, so every seed has one.
+            if dice.below(400) == 0 && rig.device.total().refused > 0 {
                 (0..dice.below(30)).for_each(|_| {
                     rig.device.step(WorkerIndex(1));
                     rig.device.step(WorkerIndex(0));
                 });
             }
-            // First the counter, then the egress, then the acknowledgement: every verdict on it is in.
+            // First the counter, then a whole pass over the egress, then the acknowledgement: every verdict on it is in.
             let done = rig.device.counters(WorkerIndex(0)).ingress_done;
-            rig.drain();
+            while rig.drain() {}
             for answer in rig.out.drain(..) {
                 if let Some((verdict, body)) = answer.as_verdict() {
                     assert_eq!(verdict, Verdict::Busy);
