@@ -93,7 +93,7 @@ full_fuzz() {
 full_reseeded() {
     export RINGFLEET_SEED="${RINGFLEET_SEED:-$SRANDOM}"
     echo "RINGFLEET_SEED=$RINGFLEET_SEED"
-    workspace test --tests
+    workspace test --tests --no-fail-fast
 }
 
 full_specs() {
