@@ -11,7 +11,7 @@ lacks() {
     workflows) has actionlint || has micromamba || echo "actionlint or micromamba" ;;
     emulator | migration) [[ "$(uname -m)" == x86_64 ]] || echo "x86-64, for the GPU emulator" ;;
     specs) has_or_installs java || echo "Java" ;;
-    python) { has python3.10 && has python3.14 && has initdb; } || has micromamba || echo "Python 3.10, 3.14 and PostgreSQL, or micromamba" ;;
+    python) { runs python3.10 && runs python3.14 && has initdb; } || has micromamba || echo "Python 3.10, 3.14 and PostgreSQL, or micromamba" ;;
     durability) has minio || has micromamba || echo "minio or micromamba" ;;
     fuzz | package | release) can_build_kafka || has_or_installs libssl-dev || echo "make, pkg-config and the headers of OpenSSL and zlib" ;;
     pipeline) { lacks package && lacks durability && { has_or_installs java mvn || echo "Java 17 and Maven"; }; } | paste -sd ';' ;;

@@ -7,6 +7,11 @@ has() {
     command -v "$1" >/dev/null
 }
 
+# runs PROGRAM: whether it starts. pyenv's shim of a version that is not selected is on the PATH, but exits with 127.
+runs() {
+    "$1" --version >/dev/null 2>&1 || (($? != 127))
+}
+
 # has_or_installs PROGRAM...: whether they are all there, or Debian packages can be installed.
 has_or_installs() {
     type -P "$@" >/dev/null || { has apt-get && { ((EUID == 0)) || sudo -n true 2>/dev/null; }; }
@@ -99,7 +104,7 @@ python_tools() {
 # conda_program PROGRAM PACKAGE: puts a program on the PATH, from conda-forge if it is not there yet.
 conda_program() {
     local folder="$target/conda-$2"
-    command -v "$1" >/dev/null && return
+    runs "$1" && return
     if [[ ! -x "$folder/bin/$1" ]]; then
         if ! command -v micromamba >/dev/null; then
             echo "this part needs $1 on the PATH, or micromamba to install $2 from conda-forge" >&2
@@ -107,7 +112,10 @@ conda_program() {
         fi
         micromamba create --yes --quiet --prefix "$folder" --channel conda-forge "$2"
     fi
-    export PATH="$PATH:$folder/bin"
+    # Only this program may hide one of the machine's. The package has others, such as python3.
+    mkdir -p "$folder/first"
+    ln -sf "../bin/$1" "$folder/first"
+    export PATH="$folder/first:$PATH:$folder/bin"
 }
 
 # Apache Kafka and Apicurio's registry from Maven Central, and Confluent's Python client on the PATH.
