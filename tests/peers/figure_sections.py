@@ -135,13 +135,13 @@ def shards(args: argparse.Namespace) -> Figures:
     del os.environ["RINGFLEET_STAGE_TIMES"]
     for row in ("link", "tells"):
         yield Figure(f"{names[row]}: the loops' share of that time", staged[row]["loop_percent"], "%")
-    counted = message_cost.by_shards(message_cost.arguments([args.ringfleet]))
+    counted = message_cost.by_shards(message_cost.arguments([args.unstripped]))
     for row, name in names.items():
         many, few = (counted[count][row] for count in (4096, 8))
         yield Figure(f"{name}: sender and receiver", many.total, "instructions", "8 shards", few.total)
         yield Figure(f"{name}: the agent's loop", many.loop, "instructions", "8 shards", few.loop)
     durable = {"journal": "Tells to a `journal` set", "producer": "A producer's records"}
-    words = [args.ringfleet, "--rows", *durable, "--shards", "8", "1024"]
+    words = [args.unstripped, "--rows", *durable, "--shards", "8", "1024"]
     counted = message_cost.by_shards(message_cost.arguments(words))
     for row, name in durable.items():
         many, few = (counted[count][row].total for count in (1024, 8))

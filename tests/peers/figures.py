@@ -22,6 +22,7 @@ from figure_tables import Figure, filled, marked, table
 from workload import PeerError
 
 ROOT = Path(__file__).resolve().parents[2]
+TARGET = ROOT / os.getenv("CARGO_TARGET_DIR", "target")
 RESULTS = Path(__file__).with_suffix(".json")
 PAGE = ROOT / "docs/performance.md"
 METHOD = "commit {commit}, on {cores} cores ({processor}); runs of each row: {runs}"
@@ -35,7 +36,7 @@ def install() -> str:
     """Builds the wheel of a release from this commit, and puts it on the Python path of child processes. Returns its `ringfleet`."""
     if changed := git("status", "--porcelain", "--", "*.rs", "*.cu", "*.cuh", "*.toml", "*.lock", "ctl/python/python"):
         sys.exit(f"error: figures are those of a commit, but these files differ from it:\n{changed}")
-    folder = ROOT / os.getenv("CARGO_TARGET_DIR", "target") / "figures"
+    folder = TARGET / "figures"
     shutil.rmtree(folder, ignore_errors=True)
     os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     subprocess.run([ROOT / "deploy/release/build.sh", folder / "release"], check=True)
@@ -85,6 +86,8 @@ def main() -> None:
     os.environ["RINGFLEET_UNDER_TEST"] = os.environ["RINGFLEET_TEST_BINARY"] = ringfleet
     args = compare.arguments(["--ringfleet", ringfleet, "--events", "1000000"])
     args.bench_kafka, args.bench_packages = drivers["bench-kafka"], drivers["packages"]
+    # The wheel has a stripped copy of this file. Callgrind needs the symbols to find the agent's loop.
+    args.unstripped = str(TARGET / "release/ringfleet")
     results = json.loads(RESULTS.read_text(encoding="utf-8")) if RESULTS.exists() else {}
     saved: dict[str, list[Any]] = {name: results[name]["runs"] if results.get(name, {}).get("origin") == origin() else [] for name in options.only}
     # Round by round, so that a slow phase of the machine does not get all runs of one section.

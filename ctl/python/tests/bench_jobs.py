@@ -1,7 +1,7 @@
 """Measures `rf.Features`: bench_jobs.py RINGFLEET_BINARY [training] [growth] [live] [http] [--json].
 
 The job is `examples/handbook.py`, on 1.8 M payments. Use release builds on an idle machine. `live` needs apache-flink,
-`training` duckdb, and `http` xgboost.
+`training` duckdb, and `http` xgboost and scikit-learn.
 """
 
 import collections
