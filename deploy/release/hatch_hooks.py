@@ -91,7 +91,7 @@ def compile_both(root: str, features: list[str]) -> dict[str, Path]:
     command = ["cargo", "build", "--locked", "-p", "ringfleet", "-p", "ringfleet-python"]
     command += ["--profile", os.environ.get("RINGFLEET_BUILD_PROFILE") or "release"]
     command += [f"--features=ringfleet/{feature}" for feature in features]
-    print(f"Running `{shlex.join(command)}`. A first release build takes about an hour of CPU time.", flush=True)
+    print(f"Running `{shlex.join(command)}`. A first release build takes about 80 CPU minutes.", flush=True)
     built = subprocess.run(
         [*command, "--message-format=json-render-diagnostics"],
         cwd=root,
