@@ -28,6 +28,15 @@ def processes_in(folder: Path) -> list[str]:
     return [line for line in found.stdout.splitlines() if str(folder) in line]
 
 
+def test_a_cluster_stops_although_the_path_lacks_the_system_tools(monkeypatch, tmp_path):
+    with monkeypatch.context() as patch:
+        patch.setenv("PATH", str(tmp_path))
+        with ringfleet.LocalCluster(binary=BINARY, devices="cpu") as local:
+            folder = local.config.parent
+    assert processes_in(folder) == []
+    assert not folder.exists()
+
+
 @pytest.fixture(scope="module")
 def local() -> Iterator[ringfleet.LocalCluster]:
     with ringfleet.LocalCluster(devices="cpu", binary=BINARY) as started:

@@ -27,7 +27,9 @@ _UNUSED_GPU = re.compile(r"^(?:no GPU is|gpu:\d+ is not) used: (?!this machine h
 _warned: set[str] = set()
 
 # Its input ends when the interpreter does, also by SIGKILL. `dev down` fails while an interrupted `dev up` still runs.
+# The script has its own PATH, because the interpreter's may lack the system's tools.
 _JANITOR = """
+PATH="/usr/bin:/bin${PATH:+:$PATH}"
 read -r _
 for _ in $(seq 60); do
     [ -d "$2/dev" ] && [ -n "$(ls "$2/dev")" ] || break
