@@ -20,3 +20,8 @@ venv/bin/ringfleet demo
 # The README's actor, for which the package has to find its own command.
 awk '/^```/ { is_code = $0 == "```python"; next } is_code' "$repository/README.md" >card.py
 [[ "$(PATH=$scratch venv/bin/python card.py)" == 250 ]]
+processes=$(ps -eww -o pid,args)
+if grep -F "$scratch/venv/" <<<"$processes" >&2; then
+    echo "these processes outlived the demo or the README's actor" >&2
+    exit 1
+fi
