@@ -14,9 +14,9 @@ from fractions import Fraction
 import ringfleet as rf
 from plain import Plain
 from ringfleet import _native
-from ringfleet._actors import kind_of
-from ringfleet._handlers import handlers
-from ringfleet._layouts import encode, record_type
+from ringfleet._actors.decorators import kind_of
+from ringfleet._actors.handlers import handlers
+from ringfleet._layouts.types import encode, record_type
 
 HEADER = "import copy, dataclasses, enum, math\nimport ringfleet as rf\n"
 NUMBERS = itertools.count()

@@ -3,9 +3,9 @@
 import copy
 import enum
 
-from ringfleet._checks import checked
-from ringfleet._handlers import handlers
-from ringfleet._layouts import F32, F64, declaration, encode, record_type
+from ringfleet._actors.handlers import handlers
+from ringfleet._layouts.checks import checked
+from ringfleet._layouts.types import F32, F64, declaration, encode, record_type
 
 
 def _converting(ty):

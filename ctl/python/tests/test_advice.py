@@ -11,8 +11,8 @@ import library_advice
 import pytest
 import ringfleet as rf
 from oracle import load
-from ringfleet._actors import kind_of
-from ringfleet._layouts import FieldError, record_type
+from ringfleet._actors.decorators import kind_of
+from ringfleet._layouts.types import FieldError, record_type
 
 MODULE = """
 import collections, contextlib, datetime, functools, itertools, random, statistics, time

@@ -8,8 +8,9 @@ import numpy as np
 import pytest
 import ringfleet as rf
 from oracle import Twins, load
-from ringfleet._checks import from_fields, to_fields
-from ringfleet._layouts import record_type
+from ringfleet._actors.decorators import kind_of
+from ringfleet._layouts.checks import from_fields, to_fields
+from ringfleet._layouts.types import encode, record_type
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 
@@ -127,7 +128,7 @@ def test_order_statistics_and_strided_sums_have_numpys_bits():
 def test_a_dot_product_adds_in_the_order_of_its_indices():
     twins = Twins(source("self.x = m.v @ np.ones(3)"))
     ty, message = record_type(twins.names["Input"]), twins.names["Input"](0, 0.0, [1e16, 1.0, -1e16], [])
-    state, fault = twins.machine.handle(twins.state, 7, rf._actors.kind_of(ty.cls), rf._layouts.encode(ty, message))
+    state, fault = twins.machine.handle(twins.state, 7, kind_of(ty.cls), encode(ty, message))
     assert (state, fault) == (twins.state, None)
 
 

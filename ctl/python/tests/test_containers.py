@@ -12,8 +12,8 @@ import pytest
 import ringfleet as rf
 from operations import SEED, message, run, small, source
 from oracle import Twins, load
-from ringfleet._actors import kind_of, text_hash
-from ringfleet._layouts import encode, record_type
+from ringfleet._actors.decorators import kind_of, text_hash
+from ringfleet._layouts.types import encode, record_type
 
 DICT = [
     *["self.d[k] = j", "self.d[j] = k", "self.e[k] = j"] * 2,

@@ -16,7 +16,7 @@ import ringfleet as rf
 import zoo
 from conftest import ctl
 from oracle import Twins, load
-from ringfleet._layouts import encode, record_type
+from ringfleet._layouts.types import encode, record_type
 from zoo import BANDS, MEALS, MODEL, Animal, Band, Feed, Leave, Look, Scatter, Seen, Shout, Wait
 
 CARD = """

@@ -14,7 +14,7 @@ import pytest
 import ringfleet as rf
 from generated import FLOATS, INTS, UNSIGNED, split
 from oracle import Twins, load
-from ringfleet._actors import kind_of
+from ringfleet._actors.decorators import kind_of
 from test_semantics import PROGRAMS, SEED
 
 pytestmark = pytest.mark.filterwarnings("ignore:`print` and `logging`", "ignore::RuntimeWarning")

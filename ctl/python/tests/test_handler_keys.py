@@ -7,7 +7,8 @@ from uuid import UUID
 import pytest
 import ringfleet as rf
 from oracle import Twins, load
-from ringfleet import _keys, _native
+from ringfleet import _native
+from ringfleet._layouts import key_types
 
 ID = "123e4567-e89b-12d3-a456-426614174000"
 SOURCE = """
@@ -96,7 +97,7 @@ def test_compiled_code_hashes_a_key_as_cpython_does_or_faults_where_that_raises(
 @pytest.mark.parametrize(("arguments", "key_type"), KEYS.items())
 def test_a_client_gives_a_key_the_hash_that_a_handler_does(arguments, key_type):
     names = load(SOURCE.replace("KEY", arguments))
-    keys = names[key_type].__ringfleet__.key_type if key_type in names else _keys.KeyType(key_type)
+    keys = names[key_type].__ringfleet__.key_type if key_type in names else key_types.KeyType(key_type)
     form = "auto" if key_type in ("number", "integer") and "m.a" not in arguments else "text"
 
     def outcome(call, *given):

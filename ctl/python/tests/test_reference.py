@@ -22,13 +22,15 @@ from typing import Any
 
 import pytest
 import ringfleet as rf
-from ringfleet import _deploy, _fields, _models, _reading
+from ringfleet._client import deploy, reading
+from ringfleet._layouts import fields
+from ringfleet._tables import models
 
 ROOT = Path(__file__).parents[3]
 # The names that a release would freeze, without special methods.
 ENTRIES = runpy.run_path(str(ROOT / "tests/api/python_api.py"))["entries"]
 PUBLIC = {path: entry for path, entry in ENTRIES(rf) if "__" not in path}
-KEYWORDS = (_reading.ReadOptions, _deploy.SetSettings, _models.ModelOptions)
+KEYWORDS = (reading.ReadOptions, deploy.SetSettings, models.ModelOptions)
 
 
 def resolve(path: str) -> Any:
@@ -83,10 +85,10 @@ def faults(owner: Any, name: str, entry: dict[str, Any]) -> Iterator[str]:
     value = getattr(owner, name, None)
     if entry["kind"] == "attribute" and not isinstance(value, property):
         # The only variables of modules are the annotations of fields.
-        homes = [_fields] if inspect.ismodule(owner) else [it for it in owner.__mro__ if "ringfleet" in it.__module__]
+        homes = [fields] if inspect.ismodule(owner) else [it for it in owner.__mro__ if "ringfleet" in it.__module__]
         if not any(name in described_attributes(it) for it in homes):
             yield "is not described"
-        if inspect.ismodule(owner) and not re.search(rf"\.{name}\b", example_code(_fields)):
+        if inspect.ismodule(owner) and not re.search(rf"\.{name}\b", example_code(fields)):
             yield "has no example"
         return
     if not (doc := own_doc(value)):
@@ -157,7 +159,7 @@ def test_the_asyncio_client_refers_to_blocking_calls_with_the_same_parameters() 
 
 
 def examples() -> dict[str, str]:
-    values = {path: resolve(path) for path in PUBLIC} | {"ringfleet._fields": _fields}
+    values = {path: resolve(path) for path in PUBLIC} | {"ringfleet._layouts.fields": fields}
     documented = (inspect.ismodule, inspect.isclass, inspect.isfunction)
     docs = {own_doc(it): path for path, it in values.items() if any(is_a(it) for is_a in documented)}
     return {path: doc for doc, path in docs.items() if ">>>" in doc}

@@ -9,6 +9,8 @@ import pandas as pd
 import pytest
 import ringfleet as rf
 from oracle import Twins, load
+from ringfleet._actors.decorators import kind_of
+from ringfleet._layouts.types import record_type, size
 
 SEED = int(os.environ.get("RINGFLEET_SEED") or 0)
 IN_PANDAS = {"count": "count", "sum": "sum", "mean": "mean", "variance": "var", "minimum": "min", "maximum": "max"}
@@ -162,9 +164,9 @@ class Actor:
             self.total += self.window.variance(299, 1000 + hours) + self.window.distinct(299, 1000 + hours)
 """
     cls = load(source)["Actor"]
-    machine, state = rf._native.Interpreter(rf.build(cls)), bytes(rf._layouts.size(rf._layouts.record_type(cls)))
+    machine, state = rf._native.Interpreter(rf.build(cls)), bytes(size(record_type(cls)))
     for at_ms in range(300):
-        state, fault = machine.handle(state, 7, rf._actors.kind_of(rf.Watermark), at_ms.to_bytes(8, "little"))
+        state, fault = machine.handle(state, 7, kind_of(rf.Watermark), at_ms.to_bytes(8, "little"))
         assert fault is None
     assert any(state[-8:])
 

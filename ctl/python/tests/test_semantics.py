@@ -12,7 +12,7 @@ import pytest
 import ringfleet as rf
 from generated import FLOATS, INTS, UNSIGNED
 from oracle import Twins, ulps
-from ringfleet._actors import kind_of
+from ringfleet._actors.decorators import kind_of
 
 SEED = int(os.environ.get("RINGFLEET_SEED", "0"))
 PROGRAMS = int(os.environ.get("RINGFLEET_PROGRAMS", "3000"))

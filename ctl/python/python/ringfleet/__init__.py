@@ -35,11 +35,20 @@ Examples:
 """
 
 from . import aio, testing
-from ._actors import Model, ReplyTo, SharedTable, Topic, Watermark, actor, key_hash, message, record
-from ._asks import Replies
-from ._blocking import Connection, Subscription, TopicReader, connect
+from ._actors.ctx import Ctx
+from ._actors.decorators import Model, ReplyTo, SharedTable, Topic, Watermark, actor, key_hash, message, record
+from ._actors.rolling import Buckets, Rolling, Stats, Totals
+from ._actors.summaries import Alarm, Decay, Distinct, Last, Map, Quantiles, Sliding, Top, Tumbling
+from ._client.asks import Replies
+from ._client.blocking import Connection, Subscription, TopicReader, connect
+from ._client.event_time import EventTime
+from ._client.local import LocalCluster
+from ._client.producers import Producer
+from ._client.reading import Input
+from ._client.replay import backfill
+from ._client.scorer import Scorer
+from ._client.types import ArrowStream, Batch, Gap, Published, Record, Reply, State, Table
 from ._compiler.package import build
-from ._ctx import Ctx
 from ._errors import (
     ActorError,
     BusyError,
@@ -55,24 +64,15 @@ from ._errors import (
     StreamError,
     UnknownOutcomeError,
 )
-from ._event_time import EventTime
 from ._features.feature import Feature
 from ._features.features import Features
 from ._features.live import LiveFeatures
 from ._features.skew import Skew
 from ._features.streams import FeatureGroup, FeatureStream, FeatureWindow
-from ._fields import Bounded, Fixed, Max, Min, Sum, f32, f64, i8, i16, i32, i64, u8, u16, u32, u64
-from ._history import backfill
-from ._local import LocalCluster
+from ._layouts.fields import Bounded, Fixed, Max, Min, Sum, f32, f64, i8, i16, i32, i64, u8, u16, u32, u64
 from ._native import __version__
-from ._producers import Producer
-from ._reading import Input
-from ._rolling import Buckets, Rolling, Stats, Totals
 from ._row_counts import RowCounts
-from ._scorer import Scorer
-from ._summaries import Alarm, Decay, Distinct, Last, Map, Quantiles, Sliding, Top, Tumbling
-from ._tables import TableInfo, TableSwitch, TableVersion
-from ._types import ArrowStream, Batch, Gap, Published, Record, Reply, State, Table
+from ._tables.shared import TableInfo, TableSwitch, TableVersion
 
 __all__ = [
     "ActorError",

@@ -9,10 +9,10 @@ import sys
 from pathlib import Path
 from types import ModuleType
 
-from ._actors import actor_declaration
+from ._actors.decorators import actor_declaration
 from ._compiler.package import build
 from ._errors import Error, InvalidError
-from ._layouts import declaration
+from ._layouts.types import declaration
 
 
 def _load(name: str) -> ModuleType:

@@ -20,32 +20,19 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from os import PathLike
 from typing import Any, TypeVar, final, overload
 
-from . import _asks, _history, _native
-from ._actors import Topic, set_name
-from ._awaiting import awaited as _run
-from ._compiler.package import build
-from ._convert import arrow_stream, column_names
-from ._deploy import Deployment, SetSettings, UpgradeIs, change_options, in_python_terms, upgrade_options
-from ._errors import RefusedError
-from ._event_time import EventTime, Timing
-from ._models import ModelOptions, Unpack, import_options
-from ._objects import named, reply_class, topic_name
-from ._producers import AsyncProducer as Producer
-from ._progress import metered
-from ._reading import Data, Input, KeyColumns, Reading, ReadOptions
-from ._row_counts import RowCounts
-from ._rows import account, warned
-from ._sql import Parameters, Query
-from ._tables import (
-    Activation,
-    TableInfo,
-    TableVersion,
-    as_file,
-    default_note,
-    table_info,
-    table_version,
-)
-from ._types import (
+from . import _native
+from ._actors.decorators import Topic, set_name
+from ._client import asks, replay
+from ._client.awaiting import awaited as _run
+from ._client.deploy import Deployment, SetSettings, UpgradeIs, change_options, in_python_terms, upgrade_options
+from ._client.event_time import EventTime, Timing
+from ._client.objects import named, reply_class, topic_name
+from ._client.producers import AsyncProducer as Producer
+from ._client.progress import metered
+from ._client.reading import Data, Input, KeyColumns, Reading, ReadOptions
+from ._client.rows import account, warned
+from ._client.sql import Parameters, Query
+from ._client.types import (
     Batch,
     Fields,
     Gap,
@@ -61,7 +48,13 @@ from ._types import (
     WhenSlow,
     take_event,
 )
-from ._unclosed import flush_when_dropped
+from ._client.unclosed import flush_when_dropped
+from ._compiler.package import build
+from ._convert import arrow_stream, column_names
+from ._errors import RefusedError
+from ._row_counts import RowCounts
+from ._tables.models import ModelOptions, Unpack, import_options
+from ._tables.shared import Activation, TableInfo, TableVersion, as_file, default_note, table_info, table_version
 
 __all__ = ["Connection", "Producer", "Subscription", "TopicReader", "connect"]
 
@@ -211,15 +204,15 @@ class Connection:
         *,
         key: KeyColumns = "key",
         key_form: KeyForm = "auto",
-        reply: _asks.Expected = None,
+        reply: asks.Expected = None,
         timeout: float | None = None,
         **options: Unpack[ReadOptions],
-    ) -> _asks.Replies:
+    ) -> asks.Replies:
         """See [`Connection.ask_table`][ringfleet.Connection.ask_table]."""
         set, reading = set_name(set), Reading(message, table, key, options)
         used = None if reading.names is None else await _run(self._native.used_columns(set, reading, reading.names))
-        asking = self._native.ask_table(set, (reading, reading.source(used)), key_form, _asks.expected(reply), timeout)
-        return _asks.replies(await _run(asking), table)
+        asking = self._native.ask_table(set, (reading, reading.source(used)), key_form, asks.expected(reply), timeout)
+        return asks.replies(await _run(asking), table)
 
     async def producer(self, set: str | type, name: str, *, time: str | EventTime | None = None) -> Producer:
         """See [`Connection.producer`][ringfleet.Connection.producer]."""
@@ -229,10 +222,10 @@ class Connection:
     async def warm(
         self,
         set: str | type,
-        history: _history.History,
+        history: replay.History,
         *,
         time: str | EventTime,
-        until: _history.Time | None = None,
+        until: replay.Time | None = None,
         key: KeyColumns = "key",
         key_form: KeyForm = "auto",
         memory_mib: float = 32,
@@ -240,8 +233,8 @@ class Connection:
         **options: Unpack[ReadOptions],
     ) -> RowCounts:
         """See [`Connection.warm`][ringfleet.Connection.warm]."""
-        set, settings, inputs = set_name(set), _history.settings(key_form, time, until, memory_mib), []
-        for reading in _history.readings(history, key, options):
+        set, settings, inputs = set_name(set), replay.settings(key_form, time, until, memory_mib), []
+        for reading in replay.readings(history, key, options):
             used = None if reading.names is None else await _run(self._native.used_columns(set, reading, reading.names))
             inputs.append((reading, reading.source(used)))
         with metered(progress) as meter:

@@ -21,14 +21,25 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, NoReturn, TypeVar, final, overload
 
-from . import _keys, _native
-from ._actors import Model, ReplyTo, SharedTable, Topic, actor_declaration, declared_key_type, is_message, set_name, tag
-from ._checks import checked, unshared
-from ._ctx import Ctx
+from . import _native
+from ._actors.ctx import Ctx
+from ._actors.decorators import (
+    Model,
+    ReplyTo,
+    SharedTable,
+    Topic,
+    actor_declaration,
+    declared_key_type,
+    is_message,
+    set_name,
+    tag,
+)
+from ._actors.handlers import Handler, handlers
+from ._client.types import ActorKey, Key
 from ._errors import ActorError, Error, InvalidError
-from ._handlers import Handler, handlers
-from ._layouts import F32, U16, U32, U64, layout_of
-from ._types import ActorKey, Key
+from ._layouts import key_types
+from ._layouts.checks import checked, unshared
+from ._layouts.types import F32, U16, U32, U64, layout_of
 
 __all__ = ["DeadLetter", "Runtime", "Skipped"]
 
@@ -97,7 +108,7 @@ class _Set:
     number: int
     cls: type
     handlers: dict[str, Handler]
-    key_type: _keys.KeyType
+    key_type: key_types.KeyType
     skips: bool
     actors: dict[int, Any] = field(default_factory=dict)
     draws: dict[int, int] = field(default_factory=dict)
@@ -107,12 +118,12 @@ class _Set:
         """Keeps the own form of a key, for `skipped`."""
         if self.skips and hashed not in self.keys:
             with suppress(TypeError, ValueError, InvalidError):
-                if self.hash_of(own := _keys.own_form(key, self.key_type)) == hashed:
+                if self.hash_of(own := key_types.own_form(key, self.key_type)) == hashed:
                     self.keys[hashed] = own
 
     def hash_of(self, key: Key) -> int:
         """As for a client of a cluster. Text that it would refuse as doubtful is read as with `key_form="text"`."""
-        if self.key_type == _keys.NUMBERS and isinstance(key, int) and 0 <= key <= U64.hi:
+        if self.key_type == key_types.NUMBERS and isinstance(key, int) and 0 <= key <= U64.hi:
             return int(key)
         try:
             return _native.read_key(key, "auto", self.key_type)
@@ -185,7 +196,7 @@ class Runtime:
         cls: type,
         *,
         set: str | None = None,
-        key_type: _keys.GivenKeyType | None = None,
+        key_type: key_types.GivenKeyType | None = None,
         on_failure: _Policy | None = None,
     ) -> None:
         """Adds a set.
@@ -201,7 +212,7 @@ class Runtime:
         """
         if (policy := on_failure or self._on_failure) not in ("stop", "skip"):
             raise InvalidError(f'`on_failure` of a test is "stop" or "skip", and not {policy!r}')
-        keys = _keys.chosen(declared_key_type(cls), key_type) or _keys.NUMBERS
+        keys = key_types.chosen(declared_key_type(cls), key_type) or key_types.NUMBERS
         self._sets[set or actor_declaration(cls).name] = _Set(
             len(self._sets) + 1, cls, handlers(cls), keys, policy == "skip"
         )
@@ -435,10 +446,10 @@ class _Invocation(Ctx):
         sent = unshared(message)
         self.effects.append(lambda: effect(sent))
 
-    def tell(self, set: str | type, key: _keys.HandlerKey, message: object, /) -> None:
-        name, number = set_name(set), _keys.hash_of(key, declared_key_type(set))
+    def tell(self, set: str | type, key: key_types.HandlerKey, message: object, /) -> None:
+        name, number = set_name(set), key_types.hash_of(key, declared_key_type(set))
         found = self._runtime._sets.get(name)
-        if found and not _keys.is_integer(key) and found.hash_of(key) != number:
+        if found and not key_types.is_integer(key) and found.hash_of(key) != number:
             raise InvalidError(
                 f"a client reaches another actor with the key {key!r}, since set `{name}` has the key type "
                 f"{found.key_type}; declare `key_type` in the receiver's `rf.actor`"

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import lru_cache
 from types import FunctionType
 
-from .. import _sources
+from .._layouts import sources
 
 # A watermark from here on is the last one, even if the handler has subtracted a delay.
 _LAST_FROM_MS = 2**62
@@ -115,5 +115,5 @@ class _Loops(ast.NodeTransformer):
         found = inspect.getattr_static(self.owner, name, None)
         with suppress(LookupError):
             if isinstance(found, FunctionType):
-                return _sources.find(found.__code__)[1].body
+                return sources.find(found.__code__)[1].body
         return []

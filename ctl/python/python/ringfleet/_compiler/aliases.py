@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
-from .._layouts import Layout, ListType, RecordType, describe, within
+from .._layouts.types import Layout, ListType, RecordType, describe, within
 from . import places, shared_lists
 from .frames import refusal
 from .values import TRUE, Alias, Int, Path, Ref, Root, RootKind, Value, kind_name, map_refs, refs

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from .._layouts import BOOL, F64, I64, Layout, ListType
+from .._layouts.types import BOOL, F64, I64, Layout, ListType
 from . import arrays, calls, comparisons, expressions, integers, numbers, numpy_values, sequences
 from . import prelude_numpy as inlined
 from .integers import ONE, ZERO

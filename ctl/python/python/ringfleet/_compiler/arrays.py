@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, TypeGuard, cast
 
-from .._layouts import BOOL, F64, I64, USIZE, ArrayType, Layout, ListType, describe
+from .._layouts.types import BOOL, F64, I64, USIZE, ArrayType, Layout, ListType, describe
 from . import aliases, calls, comparisons, expressions, integers, numbers, numpy_values, places, sequences
 from . import prelude_numpy as inlined
 from .integers import ONE, ZERO

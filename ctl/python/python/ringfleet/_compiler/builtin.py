@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from .._layouts import BOOL, F64, RecordType
+from .._layouts.types import BOOL, F64, RecordType
 from . import (
     aliases,
     array_functions,

@@ -14,9 +14,9 @@ from functools import lru_cache
 from types import FunctionType, MethodType, ModuleType
 from typing import TYPE_CHECKING, Any
 
-from .. import _annotations, _sources
-from .._checks import checked, default_of
-from .._layouts import RecordType, SummaryType, declaration, encode, record_type
+from .._layouts import hints, sources
+from .._layouts.checks import checked, default_of
+from .._layouts.types import RecordType, SummaryType, declaration, encode, record_type
 from . import (
     alarms,
     builtin,
@@ -166,7 +166,7 @@ def invoke(
 
 
 def _bind(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str, Value]) -> inspect.BoundArguments:
-    signature = _annotations.signature(function, follow_wrapped=False)
+    signature = hints.signature(function, follow_wrapped=False)
     takes_any = any(it.kind in (it.VAR_POSITIONAL, it.VAR_KEYWORD) for it in signature.parameters.values())
     if takes_any and hasattr(function, "__wrapped__"):
         flow.refuse(f"`{function.__name__}` passes on `*` or `**` arguments; remove its decorator")
@@ -196,11 +196,11 @@ def inline(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str
     is_active = any(frame.function.__code__ is function.__code__ for frame in flow.frames)
     _check_depth(flow, is_active and not is_prelude)
     try:
-        source, node = _sources.find(function.__code__)
+        source, node = sources.find(function.__code__)
     except LookupError as error:
         flow.refuse(str(error))
     if not is_prelude:
-        flow.facts.lines.setdefault(source, set()).add((_sources.first_line(node), node.end_lineno or node.lineno))
+        flow.facts.lines.setdefault(source, set()).add((sources.first_line(node), node.end_lineno or node.lineno))
         _check_size(flow, source, node)
         subject = arguments[0] if arguments else None
         node = alarms.bounded(node, getattr(subject.ty, "cls", None) if isinstance(subject, Ref) else None)
@@ -253,7 +253,7 @@ def _check_depth(flow: Flow, is_recursive: bool) -> None:
 def _body(
     flow: Flow,
     function: FunctionType,
-    source: _sources.Source,
+    source: sources.Source,
     node: ast.FunctionDef,
     bound: inspect.BoundArguments,
     is_prelude: bool,
@@ -277,7 +277,7 @@ def _body(
     return flow.labelled(body)
 
 
-def _check_size(flow: Flow, source: _sources.Source, node: ast.FunctionDef) -> None:
+def _check_size(flow: Flow, source: sources.Source, node: ast.FunctionDef) -> None:
     """Refuses a function that no package could hold, before any time is spent on it."""
     lines = source.lines[node.lineno - 1 : node.end_lineno]
     if (size := sum(map(len, lines))) > _SOURCE_BYTES_MAX:

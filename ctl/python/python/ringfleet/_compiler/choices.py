@@ -9,9 +9,9 @@ import ast
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from .._composites import KeyedType
-from .._containers import fits
-from .._layouts import ListType, RecordType
+from .._layouts.composites import KeyedType
+from .._layouts.containers import fits
+from .._layouts.types import ListType, RecordType
 from . import expressions, packing, places, statements
 from .values import UNBOUND, Fresh, Items, Maybe, Ref, Value
 

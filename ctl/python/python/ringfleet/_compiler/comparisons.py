@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from .._composites import KeyedType
-from .._layouts import BOOL, I8, I128, ArrayType, ListType, RecordType, within
+from .._layouts.composites import KeyedType
+from .._layouts.types import BOOL, I8, I128, ArrayType, ListType, RecordType, within
 from . import (
     arrays,
     calls,

@@ -7,8 +7,8 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from .._composites import DICTS, DictType, KeyedType
-from .._layouts import I64, U64, USIZE, DequeType, ListType
+from .._layouts.composites import DICTS, DictType, KeyedType
+from .._layouts.types import I64, U64, USIZE, DequeType, ListType
 from . import (
     aliases,
     calls,

@@ -17,8 +17,8 @@ from dataclasses import replace
 from types import BuiltinFunctionType, FunctionType
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeGuard, cast
 
-from .._checks import checked, zero
-from .._composites import (
+from .._layouts.checks import checked, zero
+from .._layouts.composites import (
     DATETIME,
     DICTS,
     TIMEDELTA,
@@ -30,8 +30,8 @@ from .._composites import (
     dict_type,
     set_type,
 )
-from .._containers import fits, maker
-from .._layouts import (
+from .._layouts.containers import fits, maker
+from .._layouts.types import (
     BOOL,
     CAPACITY_MAX,
     I64,

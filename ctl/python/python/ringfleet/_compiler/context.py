@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from .._actors import Model, ReplyTo, SharedTable, Topic, actor_declaration, is_message, tag
-from .._composites import KeyedType
-from .._layouts import (
+from .._actors.decorators import Model, ReplyTo, SharedTable, Topic, actor_declaration, is_message, tag
+from .._layouts.composites import KeyedType
+from .._layouts.types import (
     F32,
     I64,
     U16,

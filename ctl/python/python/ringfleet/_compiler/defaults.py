@@ -11,9 +11,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from .._arrays import is_array
-from .._checks import checked, default_of
-from .._layouts import Layout, RecordType, encode, within
+from .._layouts.arrays import is_array
+from .._layouts.checks import checked, default_of
+from .._layouts.types import Layout, RecordType, encode, within
 
 # A factory with two equally likely results passes once in 2**31 times.
 _TRIALS = 32

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from types import FunctionType
 from typing import TYPE_CHECKING, NoReturn
 
-from .._sources import Source
+from .._layouts.sources import Source
 from . import comparisons, expressions, integers, numbers, output, prelude, statements
 from .ir import Fault
 from .values import FALSE, NONE, UNBOUND, Int, Items, Static, Value, integer, kind_name

@@ -10,7 +10,7 @@ from functools import partial
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any
 
-from .._layouts import CAPACITY_MAX, U64, FieldError, RecordType, TextType, declaration, enum_type
+from .._layouts.types import CAPACITY_MAX, U64, FieldError, RecordType, TextType, declaration, enum_type
 from . import (
     array_functions,
     arrays,

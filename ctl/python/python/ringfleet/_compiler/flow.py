@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NoReturn, TypeAlias
 
 from .._errors import CompileError
-from .._layouts import BOOL, U8, U16, Layout
-from .._sources import Source
+from .._layouts.sources import Source
+from .._layouts.types import BOOL, U8, U16, Layout
 from . import exceptions, joins
 from .frames import Frame, Node, Position, refusal
 from .ir import Block, Fault, Local, Operand, PathEnded, Stmt, arith, const, place_of

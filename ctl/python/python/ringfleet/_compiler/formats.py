@@ -10,7 +10,7 @@ from dataclasses import replace
 from itertools import count
 from typing import TYPE_CHECKING, cast
 
-from .._layouts import CAPACITY_MAX, TextType
+from .._layouts.types import CAPACITY_MAX, TextType
 from . import calls, expressions, integers, numbers, numpy_values, objects, places, prelude_strings, strings
 from . import prelude_formats as inlined
 from .frames import refusal

@@ -9,7 +9,7 @@ from types import FunctionType
 from typing import TYPE_CHECKING
 
 from .._errors import CompileError
-from .._sources import Source
+from .._layouts.sources import Source
 
 if TYPE_CHECKING:
     from .flow import Label

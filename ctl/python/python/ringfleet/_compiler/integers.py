@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from .._layouts import BOOL, I64, U32, U64, IntType, Layout
+from .._layouts.types import BOOL, I64, U32, U64, IntType, Layout
 from .ir import Operand, arith, const
 from .values import Bool, Int, boolean, integer, limits, machine_type
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypeAlias
 
-from .._actors import Model, SharedTable, Topic
-from .._layouts import Layout, SummaryType, encode, size
-from .._sources import Source
+from .._actors.decorators import Model, SharedTable, Topic
+from .._layouts.sources import Source
+from .._layouts.types import Layout, SummaryType, encode, size
 
 Fault: TypeAlias = Literal["overflow", "divide_by_zero", "out_of_bounds"]
 

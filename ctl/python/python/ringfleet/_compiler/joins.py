@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from .._layouts import BOOL, F64, I128, ListType, RecordType, TextType, size
+from .._layouts.types import BOOL, F64, I128, ListType, RecordType, TextType, size
 from . import aliases, integers, numbers, places
 from .ir import Local, Operand, zeroes
 from .values import (

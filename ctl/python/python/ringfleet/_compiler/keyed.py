@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from .._composites import DictType, KeyedType, OptionalType, SetType
-from .._layouts import (
+from .._layouts.composites import DictType, KeyedType, OptionalType, SetType
+from .._layouts.types import (
     BOOL,
     U64,
     USIZE,
@@ -272,7 +272,7 @@ def add(flow: Flow, ref: Ref, member: Value) -> Value:
 
 
 def _ranks(flow: Flow, ref: Ref, steps: tuple[str | Int, ...], ty: Layout) -> Items:
-    """Returns the tuple by which a stored member is ordered, as `_composites.rank` does."""
+    """Returns the tuple by which a stored member is ordered, as `composites.rank` does."""
     if isinstance(ty, Composite):
         names = reversed(ty.fields) if isinstance(ty, OptionalType) else ty.fields
         return Items(tuple(it for name in names for it in _ranks(flow, ref, (*steps, name), ty.fields[name]).parts))

@@ -1,12 +1,12 @@
-"""Compiles the key of `ctx.tell` and `rf.key_hash`, by the rule of `_keys.hash_of`. `prelude_keys.py` hashes the parts."""
+"""Compiles the key of `ctx.tell` and `rf.key_hash`, by the rule of `key_types.hash_of`."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, cast
 
-from .._keys import ACCEPTED, INTEGER_KINDS, TEXT_BYTES_MAX, KeyType, hash_of, text_hash
-from .._layouts import I64, U32, U64, declaration
+from .._layouts.key_types import ACCEPTED, INTEGER_KINDS, TEXT_BYTES_MAX, KeyType, hash_of, text_hash
+from .._layouts.types import I64, U32, U64, declaration
 from . import calls, expressions, formats, integers, numbers, strings
 from . import prelude_keys as inlined
 from .values import (

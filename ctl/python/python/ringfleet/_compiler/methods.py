@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from .._layouts import I64, U32, U64, USIZE, ListType, describe
+from .._layouts.types import I64, U32, U64, USIZE, ListType, describe
 from . import (
     aliases,
     array_functions,

@@ -7,7 +7,7 @@ import operator
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from .._layouts import BOOL, F64, I64, I128, Layout, library
+from .._layouts.types import BOOL, F64, I64, I128, Layout, library
 from . import calls, comparisons, expressions, integers, numpy_values, prelude
 from .ir import LibraryFunction, Local, LocalId, arith
 from .values import (

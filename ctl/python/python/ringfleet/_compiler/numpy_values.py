@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from .._layouts import BOOL, F32, F64, I64, INTS, U64, IntType, Layout
+from .._layouts.types import BOOL, F32, F64, I64, INTS, U64, IntType, Layout
 from . import calls, comparisons, expressions, integers, numbers, prelude_numpy, sequences
 from .values import (
     NONE,

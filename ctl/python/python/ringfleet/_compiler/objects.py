@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from types import FunctionType, ModuleType, UnionType
 from typing import TYPE_CHECKING, Any
 
-from .._layouts import F32, Composite, RecordType, SummaryType
+from .._layouts.types import F32, Composite, RecordType, SummaryType
 from . import arrays, calls, containers, expressions, integers, numbers
 from .values import (
     CTX,

@@ -16,7 +16,7 @@ from datetime import date, datetime
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-from .._layouts import BOOL
+from .._layouts.types import BOOL
 from . import expressions, numbers, sequences
 from .values import NONE, Bool, Float, Int, IntOrFloat, Items, Maybe, Static, Text, Value, refs, text
 

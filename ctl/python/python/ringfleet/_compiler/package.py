@@ -11,13 +11,15 @@ from contextlib import contextmanager, suppress
 from types import FunctionType
 from typing import Any
 
-from .. import _native, _sources
-from .._actors import Model, SharedTable, Topic, actor_declaration, kind_of, tag
-from .._checks import checked, default_of, repeats_a_record
-from .._composites import UNSTEADY, DictType, KeyedType, TupleType
+from .. import _native
+from .._actors.decorators import Model, SharedTable, Topic, actor_declaration, kind_of, tag
+from .._actors.handlers import Handler, HandlerError, handlers
 from .._errors import CompileError
-from .._handlers import Handler, HandlerError, handlers
-from .._layouts import (
+from .._layouts import sources
+from .._layouts.checks import checked, default_of, repeats_a_record
+from .._layouts.composites import UNSTEADY, DictType, KeyedType, TupleType
+from .._layouts.sources import Source
+from .._layouts.types import (
     Composite,
     EnumType,
     FieldError,
@@ -33,7 +35,6 @@ from .._layouts import (
     size,
     within,
 )
-from .._sources import Source
 from . import aliases, calls, context, defaults, formats, keyed, output, shared_lists
 from .flow import ClassFacts, Flow
 from .frames import Position, refusal
@@ -93,7 +94,7 @@ def _deep_recursion() -> Iterator[None]:
 
 def _function_position(function: FunctionType) -> list[Position]:
     with suppress(LookupError):
-        return [Position(*_sources.find(function.__code__), function.__name__)]
+        return [Position(*sources.find(function.__code__), function.__name__)]
     return []
 
 
@@ -115,7 +116,7 @@ def _class_position(cls: type, field: str | None = None) -> list[Position]:
 def _compile(handler: Handler, state: RecordType, facts: ClassFacts) -> tuple[tuple[Source, int], Local, Local, Block]:
     """Returns a handler's position, its parameters for the state and the message, and its body."""
     try:
-        source, node = _sources.find(handler.function.__code__)
+        source, node = sources.find(handler.function.__code__)
     except LookupError as error:
         raise HandlerError(str(error), handler.function) from None
     flow, message = Flow(facts, (source, node.lineno)), record_type(handler.message)
@@ -342,9 +343,9 @@ def _check_class(cls: type, facts: ClassFacts) -> None:
         for it in dataclasses.fields(ty.cls) if isinstance(ty, RecordType) else ():
             if repeats_a_record(default_of(it), default_of(it)):
                 raise FieldError("its default has one record in two places; make a new one for each", ty.cls, it.name)
-        is_ours = ty.cls.__module__ in ("ringfleet._actors", "ringfleet._rolling")
+        is_ours = ty.cls.__module__ in ("ringfleet._actors.decorators", "ringfleet._actors.rolling")
         if isinstance(ty, RecordType) and (found := _class_node(ty.cls)) and not is_ours:
-            facts.lines.setdefault(found[0], set()).add((_sources.first_line(found[1]), found[1].end_lineno or 0))
+            facts.lines.setdefault(found[0], set()).add((sources.first_line(found[1]), found[1].end_lineno or 0))
 
 
 def _check_message(cls: type) -> int:

@@ -6,8 +6,17 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from .._composites import DATETIME, TIMES, KeyedType, OptionalType, TimeType, TupleType, optional_type, tuple_type
-from .._layouts import ArrayType, Composite, DequeType, Layout, ListType, RecordType, describe, within
+from .._layouts.composites import (
+    DATETIME,
+    TIMES,
+    KeyedType,
+    OptionalType,
+    TimeType,
+    TupleType,
+    optional_type,
+    tuple_type,
+)
+from .._layouts.types import ArrayType, Composite, DequeType, Layout, ListType, RecordType, describe, within
 from . import arrays, calls, comparisons, containers, expressions, places, prelude, times
 from .ir import Local, Operand, zeroes
 from .values import NONE, TRUE, Bool, Items, Maybe, Ref, RootKind, Time, Value, as_bool, kind_name

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 from typing import TYPE_CHECKING
 
-from .._layouts import RecordType, declaration
+from .._layouts.types import RecordType, declaration
 from . import comparisons, expressions, integers, sequences, statements
 from .liveness import assigned
 from .values import FALSE, NONE, Bool, Items, Maybe, Ref, Static, Value, integer, kind_name

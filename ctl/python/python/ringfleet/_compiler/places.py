@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from .._composites import OptionalType, plain
-from .._layouts import (
+from .._layouts.composites import OptionalType, plain
+from .._layouts.types import (
     BOOL,
     CAPACITY_MAX,
     F32,

@@ -10,7 +10,7 @@ from collections import Counter
 from statistics import StatisticsError
 from typing import Any
 
-from .._fields import Bounded
+from .._layouts.fields import Bounded
 from .prelude import EXACT, Unsupported, instruction
 
 ROUNDS_ROOTS_ONCE = sys.version_info >= (3, 11)

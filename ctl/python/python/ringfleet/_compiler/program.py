@@ -11,8 +11,10 @@ from collections.abc import Iterator
 from functools import cache
 from typing import Any
 
-from .._actors import Model, SharedTable, Topic, kind_of, tag
-from .._layouts import (
+from .._actors.decorators import Model, SharedTable, Topic, kind_of, tag
+from .._actors.rolling import RESULTS
+from .._layouts.sources import Source
+from .._layouts.types import (
     U8,
     U32,
     EnumType,
@@ -26,8 +28,6 @@ from .._layouts import (
     library,
     record_type,
 )
-from .._rolling import RESULTS
-from .._sources import Source
 from .ir import Block, Const, LibraryFunction, Local, LocalId, MessageId, ResourceTag, Stmt, const
 
 

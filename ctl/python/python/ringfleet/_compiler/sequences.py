@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from .._composites import DictType, KeyedType
-from .._layouts import BOOL, CAPACITY_MAX, U8, U64, USIZE, ListType
+from .._layouts.composites import DictType, KeyedType
+from .._layouts.types import BOOL, CAPACITY_MAX, U8, U64, USIZE, ListType
 from . import (
     aliases,
     arrays,

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from .._layouts import Composite, Layout, ListType, RecordType
+from .._layouts.types import Composite, Layout, ListType, RecordType
 from .frames import refusal
 from .values import Int, Items, Path, Ref, RootKind, Unusable, Value, kind_name, refs
 

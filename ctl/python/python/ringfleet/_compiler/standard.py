@@ -14,7 +14,7 @@ from dataclasses import replace
 from types import BuiltinFunctionType, FunctionType
 from typing import TYPE_CHECKING, Any, cast
 
-from .._layouts import F64, I64, I128, ListType
+from .._layouts.types import F64, I64, I128, ListType
 from . import calls, expressions, integers, methods, numbers, numpy_values, prelude_statistics, sequences
 from . import prelude_algorithms as inlined
 from .ir import arith

@@ -8,8 +8,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from .._composites import KeyedType
-from .._layouts import FieldError, Layout, ListType, RecordType, layout_of
+from .._layouts.composites import KeyedType
+from .._layouts.types import FieldError, Layout, ListType, RecordType, layout_of
 from . import (
     arrays,
     calls,

@@ -8,9 +8,9 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, cast
 
-from .._actors import key_hash
-from .._keys import text_hash
-from .._layouts import BOOL, U8, USIZE, ListType, TextType
+from .._actors.decorators import key_hash
+from .._layouts.key_types import text_hash
+from .._layouts.types import BOOL, U8, USIZE, ListType, TextType
 from . import calls, containers, expressions, integers, keys, numbers, places, sequences
 from . import prelude_strings as inlined
 from .integers import ONE, ZERO

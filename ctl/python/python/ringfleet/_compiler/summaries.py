@@ -6,9 +6,9 @@ import inspect
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
-from .. import _rolling
+from .._actors import rolling
 from .._errors import InvalidError
-from .._layouts import BOOL, F64, U64, Layout, SummaryType, library, record_type
+from .._layouts.types import BOOL, F64, U64, Layout, SummaryType, library, record_type
 from . import aliases, expressions, integers, numbers, places, strings
 from .ir import LibraryFunction, Local, LocalId, Operand
 from .program import summary_function
@@ -34,21 +34,21 @@ def _argument(flow: Flow, value: Value, annotation: str) -> Operand:
 def _milliseconds(flow: Flow, duration: Value) -> Int:
     match duration:
         case Text() if duration.known is not None:
-            return integer(_rolling.milliseconds(duration.known))
+            return integer(rolling.milliseconds(duration.known))
         case Time("timedelta", (Int(known=int() as microseconds),)):
-            return integer(_rolling.milliseconds(timedelta(microseconds=microseconds)))
+            return integer(rolling.milliseconds(timedelta(microseconds=microseconds)))
         case Text() | Time():
             flow.refuse("a span or lag that varies is a number of milliseconds; pass an int, or a constant duration")
     return integers.range_checked(flow, numbers.as_index(flow, duration), 0, U64.hi)
 
 
 def _window(flow: Flow, ty: SummaryType, name: str, at: Value, span: Value, lag: Value, closed: Value) -> list[Value]:
-    """Returns the time, the span and the lag of a native method, as `_rolling.py` computes them for CPython."""
+    """Returns the time, the span and the lag of a native method, as `_actors/rolling.py` computes them for CPython."""
     if not isinstance(closed, Text) or closed.known is None:
         flow.refuse('`closed` is a constant text, such as "left"; write it out')
     at_ms = integers.range_checked(flow, numbers.as_index(flow, at), 0, U64.hi)
     try:
-        length_ms, (earlier, longer) = _rolling.reach_ms(ty, name), _rolling.edges(closed.known)
+        length_ms, (earlier, longer) = rolling.reach_ms(ty, name), rolling.edges(closed.known)
         span_ms, lag_ms = _milliseconds(flow, span), _milliseconds(flow, lag)
     except InvalidError as error:
         flow.refuse(str(error))
@@ -89,7 +89,7 @@ def call(flow: Flow, subject: Ref, name: str, arguments: list[Value], keywords: 
     aliases.check_read(flow, subject)
     if library()["program"]["functions"][summary_function(ty, name)]["locals"][0]["kind"] == "RefMut":
         aliases.before_mutation(flow, subject)
-    struct = _rolling.RESULTS.get(signature.return_annotation)
+    struct = rolling.RESULTS.get(signature.return_annotation)
     gives = record_type(struct) if struct else _TYPES.get(signature.return_annotation)
     result, place = gives and Local(gives), places.place(flow, subject)
     args = [{"Ref": place}, *({"Value": it} for it in operands)]

@@ -9,8 +9,8 @@ from datetime import time as time_of_day
 from types import BuiltinFunctionType, FunctionType
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from .._composites import SECOND, TIMES, TimeType
-from .._containers import checked
+from .._layouts.composites import SECOND, TIMES, TimeType
+from .._layouts.containers import checked
 from . import calls, comparisons, expressions, formats, integers, numbers, numpy_values, prelude_formats, strings
 from . import prelude_times as inlined
 from .values import (

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypeAlias
 
-from .._layouts import (
+from .._layouts.types import (
     BOOL,
     F32,
     F64,

@@ -16,7 +16,7 @@ from .steps import CAUSES, ERRORS
 from .training import details_of
 
 if TYPE_CHECKING:
-    from .._blocking import Connection
+    from .._client.blocking import Connection
 
 # Those of a topic's batch before the fields: offset, timestamp, set and key.
 _TOPIC_COLUMNS = 4

@@ -11,10 +11,10 @@ from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from .._client.reading import paths_of
+from .._client.types import Table
 from .._convert import arrow_stream, column_names, is_a
 from .._errors import InvalidError
-from .._reading import paths_of
-from .._types import Table
 
 BATCH_ROWS = 1 << 16
 _TEXT_BLOCK_BYTES, _HEAD_BLOCK_BYTES = 4 << 20, 64 << 10

@@ -11,9 +11,9 @@ from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Any, TypeAlias
 
+from .._client.reading import Input
 from .._convert import is_a
 from .._errors import InvalidError
-from .._reading import Input
 from .batches import batches_of
 from .columns import NANOS, Schema, capacity
 

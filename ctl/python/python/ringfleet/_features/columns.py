@@ -14,7 +14,7 @@ from typing import Any
 
 from .._convert import arrow_stream, column_names, is_a
 from .._errors import InvalidError
-from .._layouts import FieldError, TextType, layout_of
+from .._layouts.types import FieldError, TextType, layout_of
 
 MESSAGE_BYTES_MAX = 512
 TEXT = "text62"

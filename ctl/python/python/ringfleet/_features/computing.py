@@ -6,12 +6,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from .. import _history, _keys, _native
+from .. import _native
+from .._client import replay
+from .._client.progress import metered
+from .._client.reading import Reading
+from .._client.types import Table
 from .._compiler.package import build
 from .._errors import ActorError, InvalidError
-from .._progress import metered
-from .._reading import Reading
-from .._types import Table
+from .._layouts import key_types
 from .batches import batch_of, columns_of, picked, spread
 from .code import Module, method
 from .columns import MESSAGE_BYTES_MAX, bytes_of
@@ -40,7 +42,7 @@ def _read_by(steps: Sequence[Step]) -> list[str]:
 
 
 def replies(
-    actors: _native.Actors, history: Sequence[Reading], events: Reading, settings: _history.Settings, *, sees_ties: bool
+    actors: _native.Actors, history: Sequence[Reading], events: Reading, settings: replay.Settings, *, sees_ties: bool
 ) -> Iterator[Any]:
     """Handles all these rows, and gives the replies to the events in at least one batch."""
     import pyarrow
@@ -72,8 +74,8 @@ class _Stage:
         lines += method("on_end(self, m: End, ctx: rf.Ctx)", ["ctx.reply(m)"])
         module.add('actor("functions")', "Functions", lines)
         self._package = build(module.run()["Functions"])
-        self._actors = _native.Actors(self._package, _keys.NUMBERS)
-        self._settings = _history.settings("auto", "at_ms", None, 1024)
+        self._actors = _native.Actors(self._package, key_types.NUMBERS)
+        self._settings = replay.settings("auto", "at_ms", None, 1024)
 
     def _results(self, batch: Any) -> dict[str, Any]:
         import pyarrow
@@ -91,7 +93,9 @@ class _Stage:
         )
         given, end = ((it, it.source(None)) for it in readings)
         with metered(False) as meter:
-            call = _native.backfill((self._package, _keys.NUMBERS), [given], end, [], self._settings, meter, len(batch))
+            call = _native.backfill(
+                (self._package, key_types.NUMBERS), [given], end, [], self._settings, meter, len(batch)
+            )
             *_, skipped = call.wait()
         return {
             int(place.split()[1]) - 1: f"a function fails with {fault}" + (f" at {line}" if line else "")

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from .._errors import InvalidError
-from .._inputs import Inputs, positions_of
-from .._models import ModelOptions, content, import_options
-from .._tables import as_file, default_note
+from .._tables.inputs import Inputs, positions_of
+from .._tables.models import ModelOptions, content, import_options
+from .._tables.shared import as_file, default_note
 from . import answer_code, entry_code, pages, part_code
 from .code import Module
 from .columns import capacity, checked_name

@@ -19,7 +19,7 @@ from .plan import Part, Plan, Scoring
 from .status import clocks_of, deployed_plan, has_events, lost_rows, set_types
 
 if TYPE_CHECKING:
-    from .._blocking import Connection
+    from .._client.blocking import Connection
 
 _LANES_MAX = 256
 _SETTINGS = ("shards", "workers", "placement", "recovery", "expire_after")

@@ -10,9 +10,9 @@ import builtins
 import re
 from collections.abc import Mapping
 
-from .._actors import SENDS_MAX
+from .._actors.decorators import SENDS_MAX
 from .._errors import InvalidError
-from .._keys import text_hash
+from .._layouts.key_types import text_hash
 from . import pages
 from .code import Module, method, when
 from .columns import MESSAGE_BYTES_MAX, NANOS, Schema, bytes_of, capacity, identifiers

@@ -8,15 +8,15 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, cast, final
 
-from .._blocking import Connection
+from .._actors.summaries import Duration
+from .._client.blocking import Connection
+from .._client.event_time import milliseconds
+from .._client.reading import Data, Input, Unit
+from .._client.replay import Time
+from .._client.types import Table
 from .._errors import InvalidError
-from .._event_time import milliseconds
-from .._history import Time
-from .._layouts import record_type, size
-from .._models import ModelOptions
-from .._reading import Data, Input, Unit
-from .._summaries import Duration
-from .._types import Table
+from .._layouts.types import record_type, size
+from .._tables.models import ModelOptions
 from . import deployment, training
 from .cleaning import OnSkip
 from .columns import Schema, checked_name
@@ -236,7 +236,7 @@ class Features:
             features: The features and columns of the answered stream that it takes, in its order; by default it has
                 their names. Text is a category, and one that the model has not seen is missing.
             name: That of the score. Several outputs get `_0`, `_1` and so on behind it.
-            **options: The other [options of a model][ringfleet._models.ModelOptions].
+            **options: The other [options of a model][ringfleet._tables.models.ModelOptions].
 
         Raises:
             InvalidError: The model is not supported, or reads something that there is not.
@@ -356,7 +356,7 @@ class Features:
             on_skip: As for `training_set`.
             progress: Whether to show a progress bar for each set that takes the history; by default in a terminal or notebook.
             **settings: `shards`, by default 16, `workers`, `placement`, `recovery` and `expire_after` among the
-                [sets' settings][ringfleet._deploy.SetSettings].
+                [sets' settings][ringfleet._client.deploy.SetSettings].
 
         Returns:
             The features in the cluster.

@@ -14,11 +14,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from .. import _history
+from .._client import replay
+from .._client.progress import metered
+from .._client.reading import Reading
+from .._client.rows import account
 from .._errors import InvalidError
-from .._progress import metered
-from .._reading import Reading
-from .._rows import account
 from . import answers
 from .batches import Spool, batch_of, columns_of, is_in_memory, reader_of
 from .checksums import Checksums, Repeats
@@ -33,7 +33,7 @@ from .status import clocks_of
 from .steps import COUNT, PAST
 
 if TYPE_CHECKING:
-    from .._blocking import Connection
+    from .._client.blocking import Connection
 
 _MEMORY_MIB = 32
 _LANE = f"{OWN}lane"
@@ -61,7 +61,7 @@ class History:
             if (name := stream_name(stream)) not in rows:
                 raise InvalidError(f"`until` names {name!r}, for which the history has no rows")
             schema = definition.streams[name]._schema
-            read = next(Source(pyarrow.table({schema.time: [_history.time_text(end)]}), schema).read([]))
+            read = next(Source(pyarrow.table({schema.time: [replay.time_text(end)]}), schema).read([]))
             if read.bad:
                 raise InvalidError(f"`until`: {read.bad[0]}")
             ends[name], ahead_ms = int(read.nanos[0]) // 10**6, definition.max_ahead_ms
@@ -255,7 +255,7 @@ def _warm(
 
     rows = map(with_order, keyed_rows(_before(prepared, ends), part, part.by, COUNT | PAST))
     reading = Reading(row_name(part), reader_of(rows), key_names(part), {"units": {"ticket": "ms"}})
-    settings = _history.settings(key_form(prepared, part.by), "ticket", None, _MEMORY_MIB)
+    settings = replay.settings(key_form(prepared, part.by), "ticket", None, _MEMORY_MIB)
     with metered(progress) as meter:
         ended = cluster._native.warm(plan.set_of(part), [(reading, reading.source(None))], settings, meter).wait()
     account((*ended[:5], []))

@@ -15,8 +15,8 @@ from functools import cached_property
 from types import CellType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, TypeAlias
 
-from .. import _sources
 from .._errors import InvalidError
+from .._layouts import sources
 from .columns import NUMBERS, Schema, capacity
 
 Where: TypeAlias = Callable[..., object] | Mapping[str, object]
@@ -108,7 +108,7 @@ class _Contents:
 
     def _of_function(self, function: FunctionType) -> object:
         try:
-            node = _sources.find(function.__code__)[1]
+            node = sources.find(function.__code__)[1]
         except LookupError:
             return function.__qualname__
         body, used = node.body[ast.get_docstring(node) is not None :], _cells(function)
@@ -136,7 +136,7 @@ class Function:
         if not isinstance(function, FunctionType):
             raise InvalidError(f"expected a function from `def` or `lambda`, not {function!r}")
         try:
-            _sources.find(function.__code__)
+            sources.find(function.__code__)
         except LookupError as error:
             raise InvalidError(str(error)) from None
         self.function, self._contents = _as_it_is_now(function), _Contents()

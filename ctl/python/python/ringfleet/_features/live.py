@@ -14,13 +14,13 @@ from datetime import datetime, timezone
 from typing import Any, final
 
 from .. import _errors
-from .._blocking import Connection
+from .._client.blocking import Connection
+from .._client.reading import Data, Input, Reading
+from .._client.replay import Time, time_text
+from .._client.types import Table
 from .._convert import field
 from .._errors import ActorError, InvalidError, RefusedError, UnknownOutcomeError
-from .._history import Time, time_text
-from .._reading import Data, Input, Reading
 from .._row_counts import RowCounts
-from .._types import Table
 from . import answers, deployment
 from .batches import as_table, batch_of, columns_of, reader_of, spread
 from .cleaning import OnSkip, Rows, Skips, Source, as_text

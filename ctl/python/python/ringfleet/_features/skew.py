@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
+from .._client.types import Table
 from .._errors import InvalidError
-from .._types import Table
 from . import training
 from .batches import as_table, batches_of, columns_of, reader_of
 from .cleaning import OnSkip, Source

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from .plan import Plan
 
 if TYPE_CHECKING:
-    from .._blocking import Connection
+    from .._client.blocking import Connection
 
 # A row counts as lost once its lane has got no confirmation for so many polls. One that still comes corrects that.
 _SILENT_POLLS, _POLL_S = 250, 0.02

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from math import nan
 from typing import Any
 
-from .._actors import key_hash
+from .._actors.decorators import key_hash
 
 # What a part does with a row. One from the PAST is of a history, and precedes the live rows of its time.
 COUNT, READ, PAST = 1, 2, 4

@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Literal, TypeAlias, final
 
+from .._actors.summaries import Duration
+from .._client.event_time import milliseconds
 from .._errors import InvalidError
-from .._event_time import milliseconds
-from .._keys import TEXT_BYTES_MAX
-from .._summaries import Duration
+from .._layouts.key_types import TEXT_BYTES_MAX
 from .columns import NUMBERS, Schema, capacity
 from .feature import Feature, Input
 from .functions import Filter, Function, Where, constant, filter_of

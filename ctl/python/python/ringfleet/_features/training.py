@@ -10,11 +10,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from .. import _history, _keys, _native
+from .. import _native
+from .._client import replay
+from .._client.reading import Reading
+from .._client.types import Table
 from .._compiler.package import build
 from .._errors import InvalidError
-from .._reading import Reading
-from .._types import Table
+from .._layouts import key_types
 from .batches import Spool, batch_of, columns_of, has_texts_only, is_in_memory, picked, reader_of, spread
 from .cleaning import OnSkip, Rows, Skips, Source
 from .code import Module
@@ -111,7 +113,7 @@ class _Job:
     def __init__(self, definition: Definition, history: object, labels: object, options: Options) -> None:
         self.definition, self.options, self.plan = definition, options, definition.plan()
         self.given, self.labels = definition.by_stream(history), labels
-        self.settings = _history.settings("auto", "at_ms", None, options.memory_mib)
+        self.settings = replay.settings("auto", "at_ms", None, options.memory_mib)
         self.derived = {name: it._function for name, it in definition.features.items() if it._function}
         self.inexact: Counter[str] = Counter()
         self.raised: Counter[tuple[str, str]] = Counter()
@@ -190,8 +192,8 @@ class _Job:
         def reading(batches: Iterator[Any]) -> Reading:
             return Reading(row_name(part), reader_of(batches), key_names(part), {})
 
-        actors = _native.Actors(build(actor), _keys.NUMBERS)
-        settings = _history.settings(key_form(asked, part.on), "at_ms", None, self.options.memory_mib)
+        actors = _native.Actors(build(actor), key_types.NUMBERS)
+        settings = replay.settings(key_form(asked, part.on), "at_ms", None, self.options.memory_mib)
         for past, batches in self._slices(asked, counted):
             history = []
             if counted is not asked:

@@ -1,0 +1,1 @@
+"""The client: connections, and the calls that deploy, send, read and export."""

@@ -1,0 +1,56 @@
+"""The result of `ask_table`."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Sequence
+from typing import Any, TypeAlias, final
+
+from .. import _errors, _native
+from .._convert import is_a
+from .objects import message_name
+from .reading import Input
+from .types import Table
+
+Expected: TypeAlias = str | type | Sequence[str | type] | None
+# The class and text of each error, and each failed row with the index of its error.
+_Failures: TypeAlias = tuple[list[tuple[str, str]], list[tuple[int, int]]]
+
+
+@final
+class Replies(Table):
+    """The result of `ask_table`: a row for each row that was asked, in their order.
+
+    With several kinds of reply, the columns are `message` and `Name.field`. A reply without fields gives `message`.
+
+    Attributes:
+        failures: Maps the number of each row without a reply, from 0, to the error that `ask` would have raised. The
+            columns of such a row are null.
+
+    Examples:
+        >>> cluster.tell(Card, 7, Pay(250))
+        >>> replies = cluster.ask_table(Card, Read, payments)
+        >>> replies.to_pandas()["cents"].tolist(), replies.failures
+        ([250, 0, 250], {})
+    """
+
+    failures: dict[int, _errors.Error]
+
+
+def expected(reply: Expected) -> list[str]:
+    return [message_name(it) for it in ([reply] if isinstance(reply, str | type) else reply or ())]
+
+
+def replies(asked: tuple[_native.Batches, _Failures, list[str]], table: object) -> Replies:
+    """Warns if rows have failed."""
+    batches, (causes, failed), doubts = asked
+    frame: Any = table.data if isinstance(table, Input) else table
+    result = Replies(batches, frame.index if is_a(frame, "pandas", "DataFrame") else None)
+    errors = [getattr(_errors, name)(text) for name, text in causes]
+    result.failures = {row: errors[at] for row, at in failed}
+    if failed:
+        row, at = failed[0]
+        doubts.append(f"{len(failed)} of {len(result)} rows got no reply; `failures[{row}]` is: {errors[at]}")
+    for doubt in doubts:
+        warnings.warn(doubt, stacklevel=3)
+    return result

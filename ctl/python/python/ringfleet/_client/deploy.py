@@ -1,0 +1,141 @@
+"""Deploys an actor class: its package and its set, which the coordinators change together or not at all."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import warnings
+from collections.abc import Mapping, Sequence
+from typing import Literal, TypedDict
+
+from .. import _native
+from .._actors.decorators import actor_declaration
+from .._errors import InvalidError, RefusedError
+from .._layouts import key_types
+
+# The coordinator's advice names the flags of the command.
+_OPTIONS = {
+    "--rename OLD=NEW": 'rename={"old": "new"}',
+    "--allow-drop": "allow_drop=True",
+    "--drop-messages": "drop_messages=True",
+    "--allow-misread": "allow_misread=True",
+    "--recreate": "reset=True",
+    "--deadline": "connect(timeout=...)",
+    "--upgrade new": 'upgrade="new"',
+    "--upgrade same": 'upgrade="same"',
+    "--cross-upgrade": "cross_upgrade=True",
+}
+
+UpgradeIs = Literal["new", "same"]
+
+
+class SetSettings(TypedDict, total=False):
+    """The keywords of `deploy` that are fields of a manifest's `spec`. A set that exists keeps those not given.
+
+    Attributes:
+        durability: What survives a crash; by default nothing.
+        shards: The partitions of the key space; by default 256.
+        workers: The most workers that the set occupies.
+        keys: "hashed", or `{"dense": {"count": n}}` for the keys below n.
+        key_type: As for [`actor`][ringfleet.actor].
+        placement: Its `nodes`, `device`, `strategy`, `colocate_with` and `rebalance`.
+        recovery: The `group`, `interval_ms` and `keep` of a durable set's checkpoints.
+        expire_after: Remove actors that have been idle for this long, such as "30d".
+        max_actors: The most actors of a hashed set.
+        provenance: Record the invocations for `ringfleet explain`, and keep them for this long.
+        restart: "stop" or "restart", for a set without `on_failure`.
+        on_failure: A policy such as "skip", or a dict with `policy`, `max_restarts`, `window_ms` and `parent`.
+    """
+
+    durability: Literal["volatile", "snapshot", "journal"]
+    shards: int
+    workers: int
+    keys: object
+    key_type: key_types.GivenKeyType
+    placement: Mapping[str, str | Sequence[str]]
+    recovery: Mapping[str, object]
+    expire_after: str
+    max_actors: int
+    provenance: str
+    restart: object
+    on_failure: object
+
+
+def change_options(rename: Mapping[str, str] | None, allow_drop: bool, exact: bool) -> dict[str, object]:
+    return {"renames": list((rename or {}).items()), "allow_drop": allow_drop, "exact": exact}
+
+
+def upgrade_options(upgrade: UpgradeIs | None, cross_upgrade: bool) -> dict[str, object]:
+    if upgrade not in (None, "new", "same"):
+        raise InvalidError(f'`upgrade` is "new" or "same", and not {upgrade!r}')
+    return {"upgrade": upgrade, "cross_upgrade": cross_upgrade}
+
+
+def in_python_terms(error: RefusedError) -> RefusedError:
+    cause = re.sub(r"--allow-tenants ([^\s;]+)", lambda it: f"allow_tenants={json.dumps(it[1].split(','))}", str(error))
+    for flag, option in _OPTIONS.items():
+        cause = cause.replace(flag, option)
+    return type(error)(cause)
+
+
+class Deployment:
+    def __init__(
+        self,
+        native: _native.Connection,
+        cls: type,
+        package: bytes,
+        set: str | None,
+        note: str,
+        options: dict[str, object],
+    ) -> None:
+        self._native, self._package, self._note, self._options = native, package, note, options
+        self._declared = actor_declaration(cls)
+        self._type = self._declared.name
+        self._set = set or self._type
+
+    def read(self) -> _native.Pending[str]:
+        """What `start` needs to know of the cluster."""
+        return self._native.deployed(self._type)
+
+    def start(
+        self, deployed: str, reset: bool, allow_tenants: Sequence[str], settings: Mapping[str, object]
+    ) -> _native.Pending[int]:
+        """The one call that makes the whole change. It gives the version."""
+        known = json.loads(deployed)
+        specs = {it["metadata"]["name"]: it["spec"] for it in known["manifests"]}
+        tenant, _, name = self._set.rpartition("/")
+        tenant = tenant or str(settings.get("tenant", "default"))
+        name = name if tenant == "default" else f"{tenant}/{name}"
+        old = specs.get(name)
+        if old and old["type"] != self._type:
+            raise RefusedError(f"set `{name}` has the type `{old['type']}`; pass another `set`")
+        if keys := key_types.chosen(self._declared.key_type, settings.get("key_type")):
+            settings = {**settings, **keys.spec()}
+        spec = {**(old or {}), "tenant": tenant, **settings, "type": self._type}
+        manifest = {"apiVersion": "ringfleet.io/v1alpha1", "kind": "ActorSet", "metadata": {"name": name}, "spec": spec}
+        allowed = [tenant, *([allow_tenants] if isinstance(allow_tenants, str) else allow_tenants)]
+        options = self._options | {"recreate": reset and old is not None, "allow_tenants": allowed}
+        applied = json.dumps(manifest) if reset or settings or not old else None
+        call = self._native.deploy(self._type, self._package, self._note, json.dumps(options), applied)
+        others = [f"`{other}`" for other, it in specs.items() if it["type"] == self._type and other != name]
+        if others and known["digest"] != hashlib.sha256(self._package).hexdigest():
+            said = f"all sets of the type `{self._type}` run one version, so this also changes {', '.join(others)}"
+            warnings.warn(said, stacklevel=3)
+        self._check_told_keys(specs | {name: spec}, tenant)
+        return call
+
+    def _check_told_keys(self, specs: Mapping[str, Mapping[str, object]], tenant: str) -> None:
+        """Warns where a handler and a client would reach different actors with `7` or `"7"`."""
+        for told, assumed in sorted(self._declared.assumed_keys):
+            spec = specs.get(told if tenant == "default" or "/" in told else f"{tenant}/{told}")
+            keys = None if spec is None else key_types.KeyType.of_spec(spec)
+            if assumed == "text" and (keys is None or keys.kind != "text"):
+                state = "does not exist yet" if keys is None else f"has the key type {keys}"
+                cause = f'a str to set `{told}`, which {state}; "7" is a client\'s "7" only with the key type text'
+            elif assumed == "integer" and keys and keys.kind not in key_types.INTEGER_KINDS:
+                cause = f"an int to set `{told}`, which has the key type {keys}, so it counts as a key's hash"
+            else:
+                continue
+            advice = "Declare `key_type` in the receiver's `rf.actor`, or pass `rf.key_hash(key)`"
+            warnings.warn(f"`{self._type}` tells {cause}. {advice}", stacklevel=4)

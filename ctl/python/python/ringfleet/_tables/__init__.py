@@ -1,0 +1,1 @@
+"""Prepares shared tables and models for `put_table`."""
