@@ -8,7 +8,7 @@ import pytest
 import ringfleet as rf
 from operations import SEED, run, source
 from oracle import Twins
-from ringfleet._compiler import prelude_iso
+from ringfleet._compiler.library.times import prelude_iso
 
 
 def caught(statement, error):

@@ -35,12 +35,16 @@ from .._layouts.types import (
     size,
     within,
 )
-from . import aliases, calls, context, defaults, formats, keyed, output, shared_lists
-from .flow import ClassFacts, Flow
-from .frames import Position, refusal
-from .ir import Block, Local, PathEnded
-from .program import Program
-from .values import CTX, Ref, Root, Value
+from .core import aliases, defaults, shared_lists
+from .core.flow import ClassFacts, Flow
+from .core.frames import Position, refusal
+from .core.ir import Block, Local, PathEnded
+from .core.program import Program
+from .core.values import CTX, Ref, Root, Value
+from .library import context
+from .library.containers import keyed
+from .library.text import formats
+from .syntax import calls, output
 
 _STATE_BYTES_MAX = 4096
 _MESSAGE_BYTES_MAX = 512

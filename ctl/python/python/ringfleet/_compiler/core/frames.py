@@ -1,0 +1,89 @@
+"""The stack of inlined calls, and compile errors that show that stack as a traceback."""
+
+from __future__ import annotations
+
+import ast
+import builtins
+from dataclasses import dataclass
+from types import FunctionType
+from typing import TYPE_CHECKING
+
+from ..._errors import CompileError
+from ..._layouts.sources import Source
+
+if TYPE_CHECKING:
+    from ..syntax.generators import Consumer
+    from .flow import Label
+    from .liveness import Liveness
+
+Node = ast.stmt | ast.expr | ast.pattern
+
+
+@dataclass(frozen=True)
+class Position:
+    """A syntax node in the function or class `within`. It prints as one entry of a traceback."""
+
+    source: Source
+    node: Node
+    within: str
+
+    def __str__(self) -> str:
+        node, raw = self.node, self.source.lines[self.node.lineno - 1].rstrip().encode()
+        # Columns count bytes.
+        start, end = (
+            len(raw[:at].decode())
+            for at in (node.col_offset, node.end_col_offset if node.end_lineno == node.lineno else None)
+        )
+        line = raw.decode()
+        marks = " " * (start - len(line) + len(line.lstrip())) + "^" * (end - start)
+        return f'  File "{self.source.name}", line {node.lineno}, in {self.within}\n    {line.lstrip()}\n    {marks}'
+
+
+def refusal(cause: str, positions: list[Position]) -> CompileError:
+    """Returns a compile error whose text is the cause and then the positions, outermost first."""
+    if not positions:
+        return CompileError(cause)
+    return CompileError("\n".join([cause, *map(str, positions)]), positions[-1].source.name, positions[-1].node.lineno)
+
+
+@dataclass(eq=False)
+class Frame:
+    """The scope of an inlined call, or of a comprehension, lambda or nested function inside `parent`.
+
+    The frame's variables are in `Flow.variables`, under the keys `(serial, name)`. `node` is the syntax being compiled.
+    """
+
+    serial: int
+    function: FunctionType
+    source: Source
+    node: Node
+    names: set[str]
+    is_prelude: bool
+    parent: Frame | None = None
+    liveness: Liveness | None = None
+    on_return: Label | None = None
+    on_break: Label | None = None
+    on_continue: Label | None = None
+    # In a generator function, it compiles what is done with a value that is yielded.
+    consumer: Consumer | None = None
+
+    def owner(self, name: str) -> Frame | None:
+        """Returns the innermost frame in which `name` is a local variable, or None."""
+        return self if name in self.names else self.parent and self.parent.owner(name)
+
+    def mangled(self, name: str) -> str:
+        """Applies Python's name mangling: `__x` in the class `C` becomes `_C__x`."""
+        scopes = self.function.__qualname__.split(".")[:-1]
+        is_private = name.startswith("__") and not name.endswith("__") and scopes and scopes[-1] != "<locals>"
+        return f"_{scopes[-1].lstrip('_')}{name}" if is_private else name
+
+    def outer_value(self, name: str) -> object:
+        """Returns the value of a closure variable, global or builtin. Raises LookupError if there is none."""
+        function = self.function
+        cell = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)).get(name)
+        if cell is None:
+            return function.__globals__[name] if name in function.__globals__ else vars(builtins)[name]
+        try:
+            return cell.cell_contents
+        except ValueError:
+            raise LookupError(name) from None
