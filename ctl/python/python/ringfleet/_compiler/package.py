@@ -35,15 +35,13 @@ from .._layouts.types import (
     size,
     within,
 )
-from .core import aliases, defaults, shared_lists
+from .core import aliases, defaults, shared_lists, user_classes
 from .core.flow import ClassFacts, Flow
 from .core.frames import Position, refusal
 from .core.ir import Block, Local, PathEnded
 from .core.program import Program
 from .core.values import CTX, Ref, Root, Value
-from .library import context
-from .library.containers import keyed
-from .library.text import formats
+from .library import LIBRARY, context
 from .syntax import calls, output
 
 _STATE_BYTES_MAX = 4096
@@ -70,10 +68,10 @@ def build(cls: type) -> bytes:
         >>> type(package)
         <class 'bytes'>
     """
-    actor_declaration(cls)
+    declared = actor_declaration(cls)
     try:
         with _deep_recursion():
-            return _build(cls, ClassFacts(actor_declaration(cls).names, classes={cls: None}))
+            return _build(cls, ClassFacts(declared.names, declared.options, classes={cls: None}))
     except HandlerError as error:
         raise refusal(error.cause, _function_position(error.function) or _class_position(cls)) from None
     except FieldError as error:
@@ -123,15 +121,17 @@ def _compile(handler: Handler, state: RecordType, facts: ClassFacts) -> tuple[tu
         source, node = sources.find(handler.function.__code__)
     except LookupError as error:
         raise HandlerError(str(error), handler.function) from None
-    flow, message = Flow(facts, (source, node.lineno)), record_type(handler.message)
+    flow, message = Flow(facts, (source, node.lineno), LIBRARY, calls.inline), record_type(handler.message)
     own, incoming = Ref(Root(Local(state), "state"), (), state), Ref(Root(Local(message), "message"), (), message)
     arguments: list[Value] = [own, incoming, CTX]
     shared_lists.on_entry(flow)
     with suppress(PathEnded):
-        keyed.check_message(flow, incoming)
-        calls.inline(flow, handler.function, arguments[: 2 + handler.takes_ctx])
+        for row in LIBRARY.types:
+            row.on_entry(flow, incoming)
+        flow.inline(handler.function, arguments[: 2 + handler.takes_ctx])
         shared_lists.on_exit(flow)
-    formats.on_exit(flow)
+    for row in LIBRARY.types:
+        row.on_exit(flow)
     return (source, node.lineno), own.root.local, incoming.root.local, flow.block
 
 
@@ -330,7 +330,7 @@ def _check_methods(record: RecordType) -> None:
     """Refuses a special method that compiled code would ignore, in the class or in its fields' classes."""
     for ty in within(record):
         is_own = isinstance(ty, RecordType | EnumType) and not isinstance(ty, SummaryType | Composite)
-        if is_own and (special := calls.special_method(ty.cls)):  # type: ignore[union-attr]
+        if is_own and (special := user_classes.special_method(ty.cls)):  # type: ignore[union-attr]
             is_initializer = special.__name__ in ("__init__", "__post_init__")
             advice = "declare each field with its default" if is_initializer else "make it a method with a plain name"
             raise HandlerError(f"compiled code does not call `{special.__name__}`; {advice}", special)

@@ -7,6 +7,7 @@ import textwrap
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from .._layouts.types import Options, declaration
 from .columns import capacity, identifiers
 from .feature import Input
 from .functions import Filter, Function, digest
@@ -21,8 +22,6 @@ import ringfleet as rf
 from ringfleet._features import steps
 
 _NAN = nan
-_NAN_IS_NONE = True  # It tells the compiler that `x is None` holds for NaN.
-_NAIVE_IS_UTC = True  # And that a time without a zone is an instant in UTC.
 _Float, _Integer, _Flag, _Time = float, int, bool, datetime
 _Int, _Bool, _Datetime, _Date, _Item = int | None, bool | None, datetime | None, date | None, rf.u64 | None
 _Byte, _Bits = rf.u8, rf.u64"""
@@ -142,4 +141,6 @@ class Module:
         linecache.cache[file] = (len(text), None, text.splitlines(keepends=True), file)
         names: dict[str, Any] = {"__name__": __name__} | {name: it.function for it, name in self._functions.items()}
         exec(compile(text, file, "exec", dont_inherit=True), names)  # noqa: S102
+        for declared in filter(None, map(declaration, names.values())):
+            declared.options = Options(nan_is_none=True, naive_is_utc=True)
         return names

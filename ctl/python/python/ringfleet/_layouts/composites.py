@@ -133,6 +133,7 @@ class KeyedType(Composite):
     `is_plain` and `is_inferred` are as in `ListType`.
     """
 
+    is_mutable = True
     is_plain: bool = False
     is_inferred: bool = False
 

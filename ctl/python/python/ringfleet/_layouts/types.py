@@ -11,7 +11,7 @@ import typing
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache, cached_property
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any, ClassVar, TypeAlias
 
 from .. import _native
 from .._errors import InvalidError
@@ -107,6 +107,9 @@ class ListType:
     is_plain: bool = field(default=False, compare=False)
     # The author has not written its capacity.
     is_inferred: bool = field(default=False, compare=False)
+    class_name: ClassVar[str] = "list"
+    # Whether its numbers are NumPy's scalars, which keep their type in a variable too.
+    holds_numpy: ClassVar[bool] = False
 
 
 @dataclass(frozen=True)
@@ -114,6 +117,7 @@ class DequeType(ListType):
     """A deque, stored as the list of its elements from left to right. With `has_maxlen`, its capacity is that."""
 
     has_maxlen: bool = False
+    class_name = "deque"
 
     @property
     def maxlen(self) -> int | None:
@@ -123,6 +127,9 @@ class DequeType(ListType):
 @dataclass(frozen=True)
 class ArrayType(ListType):
     """A NumPy array, stored as the list of its numbers or, with two axes, of its rows."""
+
+    class_name = "ndarray"
+    holds_numpy = True
 
     @property
     def number(self) -> Layout:
@@ -173,6 +180,8 @@ class SummaryType(RecordType):
 @dataclass(frozen=True, eq=False)
 class Composite(RecordType):
     """A value of Python's own classes that is stored as a struct. `composites.py` has the kinds."""
+
+    is_mutable: ClassVar[bool] = False
 
     def identity(self) -> object:
         return self.cls, tuple(self.fields.items())
@@ -318,6 +327,16 @@ def encode(ty: Layout, value: Any) -> bytes:
     return bytes([value])
 
 
+@dataclass(frozen=True)
+class Options:
+    """Where the compiled handlers of an actor class depart from CPython."""
+
+    # `x is None` and `x == None` hold for NaN.
+    nan_is_none: bool = False
+    # A datetime without a zone is an instant in UTC.
+    naive_is_utc: bool = False
+
+
 @dataclass
 class Declaration:
     """What a decorator has noted of a class. `names` are the variables around it, for annotations that are strings."""
@@ -329,6 +348,7 @@ class Declaration:
     name: str = ""
     max_sends: int = 0
     key_type: KeyType | None = None
+    options: Options = field(default_factory=Options)
     # From compiling it: the sets that it tells, each with the key type, "text" or "integer", that the handler has assumed.
     assumed_keys: frozenset[tuple[str, str]] = frozenset()
     layout: RecordType | None = None

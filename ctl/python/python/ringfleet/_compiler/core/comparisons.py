@@ -6,15 +6,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from ..._layouts.composites import KeyedType
-from ..._layouts.types import BOOL, I8, I128, ArrayType, ListType, RecordType, within
+from ..._layouts.types import BOOL, I128, ListType, RecordType
 from .. import prelude
-from ..library.arrays import ndarrays, numpy_values
-from ..library.containers import builders, container_methods
-from ..library.times import datetimes
-from ..syntax import calls, expressions, objects
-from . import integers, numbers, packing, places, sequences
-from .ir import Local, LocalId, place_of
+from . import constants, integers, numbers, packing, places, sequences, user_classes
+from .optionals import unwrap
 from .values import (
     FALSE,
     NONE,
@@ -29,15 +24,13 @@ from .values import (
     Ref,
     Static,
     TableRows,
-    Text,
-    Time,
     Value,
     as_bool,
     boolean,
     is_plain_enum,
     kind_name,
     numpy_type,
-    refs,
+    plain,
     with_numpy,
 )
 
@@ -70,37 +63,32 @@ def _branch_on_none(flow: Flow, value: Maybe, then: Callable[[Value], Value]) ->
 
 def truth(flow: Flow, value: Value) -> Bool:
     """Compiles `bool(value)`."""
-    if ndarrays.is_array(value):
-        flow.refuse("an array is neither true nor false; write `.any()`, `.all()`, `len(...)` or `is None`")
+    if isinstance(value, Bool):
+        return Bool(value.op) if value.numpy else value
+    if own := flow.type_of(value).truth(flow, value):
+        return own
     match value:
-        case Bool():
-            return Bool(value.op) if value.numpy else value
         case Maybe():
             return _branch_on_none(flow, value, lambda it: truth(flow, it))
         case EnumMember():
-            return as_bool(expressions.map_member(flow, value, bool))
-        case Text():
-            return integers.compare(flow, "Gt", sequences.text_bytes(flow, value), integers.ZERO)
-        case Time():
-            return datetimes.truth(flow, value)
-        case (
-            Items()
-            | Ref(ty=ListType() | KeyedType())
-            | TableRows()
-            | Lazy(kind="range" | "dict_keys" | "dict_values" | "dict_items")
-        ):
-            return integers.compare(flow, "Gt", sequences.length(flow, value), integers.ZERO)
+            return as_bool(constants.map_member(flow, value, bool))
+        case Items() | Ref(ty=ListType()) | Lazy(kind="range"):
+            return has_elements(flow, value)
         case Ref():
-            size = objects.length(flow, value)
+            size = user_classes.length(flow, value)
             return truth(flow, size) if size else TRUE
-        case Static() if value == NONE or builders.kind(value):
-            return boolean(bool(value.obj))
-    return _compare_numbers(flow, "Ne", numpy_values.plain(numbers.number(flow, value)), integers.ZERO)
+        case Static(obj=None):
+            return FALSE
+    return _compare_numbers(flow, "Ne", plain(numbers.number(flow, value)), integers.ZERO)
+
+
+def has_elements(flow: Flow, value: Value) -> Bool:
+    return integers.compare(flow, "Gt", sequences.length(flow, value), integers.ZERO)
 
 
 def _compare_numbers(flow: Flow, name: str, a: Value, b: Value) -> Bool:
     def of(x: Int | Float, y: Int | Float) -> Value:
-        numpy_values.before_comparison(flow, x, y)
+        flow.library.before_numpy_comparison(flow, x, y)
         return _compare_exactly(flow, name, replace(x, numpy=None), replace(y, numpy=None))
 
     return as_bool(numbers.for_each_type(flow, a, lambda x: numbers.for_each_type(flow, b, lambda y: of(x, y))))
@@ -139,25 +127,9 @@ def _compare_exactly(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> V
     )
 
 
-def text_query(flow: Flow, op: str, a: Text, b: Text) -> Local:
-    """Emits `Compare`, `Contains`, `StartsWith` or `EndsWith` on two strings, and returns the result's local."""
-    result = Local(I8 if op == "Compare" else BOOL)
-    on = a.op if isinstance(a.op, Local) else flow.assign(Local(a.op.ty), {"Use": a.op})
-    flow.emit({"Bounded": {"op": op, "on": place_of(on), "args": [b.op], "to": LocalId(result)}})
-    return result
-
-
-def _compare_texts(flow: Flow, name: str, a: Text, b: Text) -> Bool:
-    if a.known is not None and b.known is not None:
-        return boolean(integers.COMPARISONS[name](a.known, b.known))
-    return integers.compare(flow, name, Int(text_query(flow, "Compare", a, b), -1, 1), integers.ZERO)
-
-
 def _enum_as_value(flow: Flow, value: Value) -> Value:
     """Returns the number or string of a member of an enum such as `IntEnum`, and any other value unchanged."""
-    return (
-        expressions.member_value(flow, value) if isinstance(value, EnumMember) and not is_plain_enum(value) else value
-    )
+    return constants.member_value(flow, value) if isinstance(value, EnumMember) and not is_plain_enum(value) else value
 
 
 def _is_list(value: Value) -> bool:
@@ -165,11 +137,11 @@ def _is_list(value: Value) -> bool:
 
 
 def _is_null_float(flow: Flow, a: Value, b: Value) -> Bool | None:
-    """Compares a float with None in the actors of `Features`, where NaN is the null of floats. Otherwise returns None."""
+    """Compares a float with None under the option `nan_is_none`. Otherwise returns None."""
     value, other = (b, a) if a == NONE else (a, b)
     if other != NONE or not isinstance(value.value if isinstance(value, Maybe) else value, Float):
         return None
-    if not flow.frames or flow.frame.is_prelude or not flow.frames[0].function.__globals__.get("_NAN_IS_NONE"):
+    if not flow.facts.options.nan_is_none or not flow.frames or flow.frame.is_prelude:
         return None
     if isinstance(value, Maybe):
         return _branch_on_none(flow, value, lambda it: identical(flow, it, NONE))
@@ -185,23 +157,14 @@ def equal(flow: Flow, a: Value, b: Value) -> Bool:
         return _branch_on_none(flow, b, lambda it: equal(flow, a, it))
     if isinstance(a, EnumMember) and isinstance(b, EnumMember) and a.ty == b.ty:
         return boolean(a.known is b.known) if None not in (a.known, b.known) else Bool(flow.op("Eq", BOOL, a.op, b.op))
-    held = (part for it in (*refs(a), *refs(b)) for part in within(it.ty))
-    if any(isinstance(it, ArrayType) for it in held):
-        flow.refuse(
-            "this holds an array, which is compared number by number; write `(a == b).all()` for the array itself"
-        )
     a, b = _enum_as_value(flow, a), _enum_as_value(flow, b)
     if numbers.is_number(a) and numbers.is_number(b):
         return _compare_numbers(flow, "Eq", a, b)
-    if of_containers := container_methods.equal(flow, a, b):
-        return of_containers
+    if own := flow.library.first(lambda row: row.equal(flow, a, b)):
+        return own
     match a, b:
-        case Time(), Time():
-            return datetimes.equal(flow, a, b)
-        case Ref(), Ref() if a.ty == b.ty and packing.compares_by_parts(a.ty):
+        case Ref(), Ref() if a.ty == b.ty and packing.compares_by_parts(flow, a.ty):
             return packing.equal_by_parts(flow, a, b)
-        case Text(), Text():
-            return _compare_texts(flow, "Eq", a, b)
         case Ref(), Ref() if a.ty == b.ty:
             return Bool(flow.op("Eq", BOOL, places.operand_of(flow, a), places.operand_of(flow, b)))
         case Items(), Items() if _is_list(a) == _is_list(b):
@@ -210,7 +173,7 @@ def equal(flow: Flow, a: Value, b: Value) -> Bool:
                 result = logical_and(flow, result, equal(flow, x, y))
             return result
     if _is_list(a) and _is_list(b):
-        return as_bool(calls.inline(flow, prelude.lists_equal, [a, b]))
+        return as_bool(flow.inline(prelude.lists_equal, [a, b]))
     for it in (a, b):
         if isinstance(it, Static | Lazy | TableRows) and it != NONE:
             flow.refuse(
@@ -221,15 +184,11 @@ def equal(flow: Flow, a: Value, b: Value) -> Bool:
 
 def ordered(flow: Flow, name: str, a: Value, b: Value) -> Bool:
     """Compiles `<`, `<=`, `>` or `>=`, which `name` gives as Lt, Le, Gt or Ge. Tuples compare lexicographically."""
-    a, b = (_enum_as_value(flow, expressions.unwrap(flow, it, TypeError)) for it in (a, b))
+    a, b = (_enum_as_value(flow, unwrap(flow, it, TypeError)) for it in (a, b))
     if numbers.is_number(a) and numbers.is_number(b):
         return _compare_numbers(flow, name, a, b)
-    if isinstance(a, Text) and isinstance(b, Text):
-        return _compare_texts(flow, name, a, b)
-    if isinstance(a, Time) and isinstance(b, Time):
-        return datetimes.ordered(flow, name, a, b)
-    if of_sets := container_methods.ordered(flow, name, a, b):
-        return of_sets
+    if own := flow.library.first(lambda row: row.ordered(flow, name, a, b)):
+        return own
     if not (isinstance(a, Items) and isinstance(b, Items) and _is_list(a) == _is_list(b)):
         is_record = isinstance(a, Ref) and isinstance(a.ty, RecordType)
         advice = "compare tuples of their fields" if is_record else "compare two numbers, two strings or two tuples"
@@ -261,28 +220,13 @@ def identical(flow: Flow, a: Value, b: Value) -> Bool:
 
 
 def contains(flow: Flow, item: Value, container: Value) -> Bool:
-    container = expressions.unwrap(flow, container, TypeError)
-    if is_key := container_methods.contains(flow, item, container):
-        return is_key
-    if isinstance(container, Text):
-        part = expressions.unwrap(flow, item, TypeError)
-        if not isinstance(part, Text):
-            flow.refuse(f"a string can contain only a string, not {kind_name(part)}; write a string before `in`")
-        return Bool(text_query(flow, "Contains", container, part))
-    if isinstance(container, Static) and isinstance(container.obj, dict | set | frozenset):
-        flow.spend(len(container.obj))
-        container = expressions.lift(
-            flow, tuple(container.obj if isinstance(container.obj, dict) else sorted(container.obj, key=repr))
-        )
-    if (
-        isinstance(container, Lazy)
-        and container.kind == "range"
-        and not isinstance(item, Maybe)
-        and numbers.is_number(item)
-    ):
-        return as_bool(calls.inline(flow, prelude.in_range, [item, *container.parts]))
+    container = unwrap(flow, container, TypeError)
+    if own := flow.type_of(container).contains(flow, item, container):
+        return own
+    if isinstance(container, Lazy) and container.kind == "range" and numbers.is_number(item):
+        return as_bool(flow.inline(prelude.in_range, [item, *container.parts]))
     if not isinstance(container, Items):
-        return as_bool(calls.inline(flow, prelude.contains, [container, item]))
+        return as_bool(flow.inline(prelude.contains, [container, item]))
     result = FALSE
     for part in container.parts:
         result = logical_or(flow, result, equal(flow, item, part))

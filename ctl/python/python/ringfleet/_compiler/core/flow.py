@@ -6,15 +6,16 @@ import itertools
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NoReturn, TypeAlias
+from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
 
 from ..._errors import CompileError
 from ..._layouts.sources import Source
-from ..._layouts.types import BOOL, U8, U16, Layout
-from ..syntax import exceptions
+from ..._layouts.types import BOOL, U8, U16, Layout, Options
 from . import joins
+from .catchers import Catcher, Caught, Raised
 from .frames import Frame, Node, Position, refusal
 from .ir import Block, Fault, Local, Operand, PathEnded, Stmt, arith, const, place_of
+from .table import Library
 from .values import DEAD, NONE, UNBOUND, Bool, Unusable, Value, boolean, integer
 
 if TYPE_CHECKING:
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 # A variable's key: the serial number of its frame, and its name. A pinned temporary has a serial number of its own.
 Key: TypeAlias = tuple[int, str]
 Variables: TypeAlias = dict[Key, Value]
+Inliner: TypeAlias = Callable[["Flow", Any, list[Value], dict[str, Value]], Value]
 
 # The pseudo-variable for the value of a branch or block.
 _RESULT: Key = (-1, "")
@@ -64,6 +66,7 @@ class ClassFacts:
 
     # The variables in scope where the class is defined.
     names: dict[str, object]
+    options: Options
     # The ranges of source lines that the handlers use, and the classes that they construct, in order.
     lines: dict[Source, set[tuple[int, int]]] = field(default_factory=dict)
     classes: dict[type, None] = field(default_factory=dict)
@@ -86,8 +89,9 @@ class ClassFacts:
 class Flow:
     """Appends statements to the current `block`, and tracks each variable's abstract value on the current path."""
 
-    def __init__(self, facts: ClassFacts, site: tuple[Source, int]) -> None:
-        self.facts, self._site = facts, site
+    def __init__(self, facts: ClassFacts, site: tuple[Source, int], library: Library, inliner: Inliner) -> None:
+        self.facts, self._site, self.library, self._inliner = facts, site, library, inliner
+        self.type_of = library.type_of
         self.block = Block()
         self.variables: Variables = {}
         self.frames: list[Frame] = []
@@ -108,8 +112,8 @@ class Flow:
         self._work_before_loops = 0
         self._fixed_points: dict[object, dict[tuple[int, str], Value]] = {}
         # The enclosing `try` statements and `except` clauses, outermost first.
-        self.catchers: list[exceptions.Catcher] = []
-        self.handling: list[exceptions.Caught] = []
+        self.catchers: list[Catcher] = []
+        self.handling: list[Caught] = []
         # The pseudo-variables of `shared_lists.py`, and where each stale list was changed.
         self.list_facts: dict[Fact, Key] = {}
         self.stale_since: dict[Site, list[Position]] = {}
@@ -124,6 +128,10 @@ class Flow:
     @property
     def frame(self) -> Frame:
         return self.frames[-1]
+
+    def inline(self, function: Any, arguments: list[Value], keywords: dict[str, Value] | None = None) -> Value:
+        """Has the syntax walker compile a function's body here. Some operators are such functions, in `prelude`."""
+        return self._inliner(self, function, arguments, keywords or {})
 
     def positions(self) -> list[Position]:
         """Returns the traceback of the current position, without the frames of the prelude."""
@@ -228,7 +236,7 @@ class Flow:
     def fault(self, fault: Fault, raises: type[BaseException] | None = None) -> NoReturn:
         """Emits a run-time fault, and ends the path. If plain CPython `raises` an error here, a `try` can catch that."""
         if raises:
-            self.throw(exceptions.Raised(raises, fault, self.site()))
+            self.throw(Raised(raises, fault, self.site()))
         self._emit_fault(fault, self.site())
 
     def fault_if(self, condition: Bool, fault: Fault, raises: type[BaseException] | None = None) -> None:
@@ -246,7 +254,7 @@ class Flow:
         self.block.items.append(Stmt(site, "Unreachable" if fault else {"Fail": const(U16, 0)}))
         raise PathEnded
 
-    def throw(self, raised: exceptions.Raised) -> NoReturn:
+    def throw(self, raised: Raised) -> NoReturn:
         """Jumps to the innermost `try` that catches the error, or else emits its fault."""
         for catcher in reversed(self.catchers):
             # CPython turns a `StopIteration` that leaves a generator into another error.

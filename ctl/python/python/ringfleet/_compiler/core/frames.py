@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import ast
 import builtins
+from collections.abc import Callable
 from dataclasses import dataclass
 from types import FunctionType
 from typing import TYPE_CHECKING
 
 from ..._errors import CompileError
 from ..._layouts.sources import Source
+from .values import Value
 
 if TYPE_CHECKING:
-    from ..syntax.generators import Consumer
     from .flow import Label
     from .liveness import Liveness
 
 Node = ast.stmt | ast.expr | ast.pattern
+# Compiles what is done with each item of an iterable.
+Consumer = Callable[[Value], object]
 
 
 @dataclass(frozen=True)

@@ -23,6 +23,7 @@ from .values import (
     UNBOUND,
     Alias,
     Bool,
+    Compound,
     EnumMember,
     Float,
     Int,
@@ -34,7 +35,6 @@ from .values import (
     Root,
     Scalar,
     Text,
-    Time,
     Unusable,
     Value,
     is_plain_enum,
@@ -127,7 +127,7 @@ def _one_sided(value: Value, movable: set[Root]) -> Value:
             return IntOrFloat(_PHI_FLAG, _int(_one_sided(value.as_int, movable)), replace(value.as_float, op=_Phi(F64)))
         case Maybe():
             return Maybe(_PHI_FLAG, _one_sided(value.value, movable), value.is_unbound)
-        case Items() | Lazy() | Time():
+        case Items() | Lazy() | Compound():
             return replace(value, parts=tuple(_one_sided(part, movable) for part in value.parts))
         case Ref() if value.root.kind in ("state", "message"):
             return replace(
@@ -180,9 +180,9 @@ def _join_defined(a: Value, b: Value, movable: set[Root], widen: bool) -> Value 
         ) if type(ref.ty) is ListType:
             # In `items or []`, the new list is all zeroes.
             return Ref(_PHI_ROOT, (), ref.ty, _aliases_of_copy(ref, movable))
-        case (Items() | Time() | Lazy(code=None), Items() | Time() | Lazy(code=None)) if a.kind == b.kind and len(
-            a.parts
-        ) == len(b.parts):
+        case (Items() | Compound() | Lazy(code=None), Items() | Compound() | Lazy(code=None)) if (
+            a.kind == b.kind and len(a.parts) == len(b.parts)
+        ):
             parts = tuple(join(x, y, movable, widen=widen) for x, y in zip(a.parts, b.parts, strict=True))
             whole = replace(a, parts=parts) if type(a) is type(b) else Items(parts)
             return next((part for part in parts if isinstance(part, Unusable)), whole)
@@ -259,7 +259,7 @@ def instantiate(template: Value) -> Value:
             return IntOrFloat(Bool(Local(BOOL)), _int(instantiate(template.as_int)), as_float)
         case Maybe():
             return Maybe(Bool(Local(BOOL)), instantiate(template.value), template.is_unbound)
-        case Items() | Lazy() | Time():
+        case Items() | Lazy() | Compound():
             return replace(template, parts=tuple(map(instantiate, template.parts)))
         case Ref() if template.root is _PHI_ROOT:
             return replace(template, root=Root(Local(template.ty), "local"))
@@ -307,8 +307,8 @@ def phi_copies(flow: Flow, template: Value, target: Value, value: Value | None) 
             else:
                 parts = (TRUE, None) if value in (None, UNBOUND if target.is_unbound else NONE) else (FALSE, value)
             return _all_phi_copies(flow, (_PHI_FLAG, template.value), (target.is_absent, target.value), parts)
-        case Items() | Lazy() | Time(), Items() | Lazy() | Time():
-            parts = value.parts if isinstance(value, Items | Lazy | Time) else (None,) * len(target.parts)
+        case Items() | Lazy() | Compound(), Items() | Lazy() | Compound():
+            parts = value.parts if isinstance(value, Items | Lazy | Compound) else (None,) * len(target.parts)
             return _all_phi_copies(flow, template.parts, target.parts, parts)
         case Ref(), Ref() if template.root is _PHI_ROOT:
             return [(target.root.local, _copy(flow, value, target.ty))]

@@ -9,10 +9,9 @@ from typing import TYPE_CHECKING
 
 from ..._layouts.types import BOOL, F64, I64, I128, Layout, library
 from .. import prelude
-from ..library.arrays import numpy_values
-from ..syntax import calls, expressions
-from . import comparisons, integers
+from . import comparisons, constants, integers
 from .ir import LibraryFunction, Local, LocalId, arith
+from .optionals import unwrap
 from .values import (
     NONE,
     Bool,
@@ -59,9 +58,9 @@ def is_number(value: Value) -> bool:
 
 def number(flow: Flow, value: Value) -> Int | Float | IntOrFloat:
     """Returns the value as a number: a bool or a numeric enum member is converted, and anything else is refused."""
-    value = expressions.unwrap(flow, value)
+    value = unwrap(flow, value)
     if isinstance(value, EnumMember) and is_number(value):
-        value = expressions.member_value(flow, value)
+        value = constants.member_value(flow, value)
     if isinstance(value, Bool):
         return integers.from_bool(flow, value)
     if not isinstance(value, Int | Float | IntOrFloat):
@@ -81,7 +80,7 @@ def for_each_type(flow: Flow, value: Value, then: Callable[[Int | Float], Value]
 
 def as_index(flow: Flow, value: Value) -> Int:
     """Returns an integer argument, for which CPython does not accept None."""
-    return as_int(flow, expressions.unwrap(flow, value, TypeError))
+    return as_int(flow, unwrap(flow, value, TypeError))
 
 
 def as_int(flow: Flow, value: Value) -> Int:
@@ -154,9 +153,18 @@ def negative(flow: Flow, value: Int | Float) -> Value:
     return Float(flow.op(arith("Neg"), F64, value.op)) if value.known is None else floating(-value.known)
 
 
+def unary(flow: Flow, name: str, value: Value) -> Value:
+    """Compiles `-`, `+`, `~` or `abs` for one of Python's own numbers."""
+    value = number(flow, value)
+    if name == "Invert":
+        return integers.binary(flow, "Sub", integer(-1, is_literal=True), as_int(flow, value))
+    operation = absolute if name == "Abs" else negative
+    return value if name == "UAdd" else for_each_type(flow, value, lambda it: operation(flow, it))
+
+
 def binary(flow: Flow, name: str, a: Value, b: Value) -> Value:
     if numpy_type(a) or numpy_type(b):
-        return numpy_values.binary(flow, name, a, b)
+        return flow.library.numpy_binary(flow, name, a, b)
     if isinstance(a, Bool) and isinstance(b, Bool) and name.startswith("Bit"):
         return Bool(flow.op(name[3:], BOOL, a.op, b.op))
     if name.startswith("Bit") or name.endswith("Shift"):
@@ -172,7 +180,7 @@ def _binary(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> Value:
     if name == "Div":
         if a.known is not None and b.known and abs(a.known // b.known).bit_length() < 1024:
             return floating(a.known / b.known)
-        return calls.inline(flow, prelude.divide_ints, [a, b])
+        return flow.inline(prelude.divide_ints, [a, b])
     if name != "Pow":
         return integers.binary(flow, name, a, b)
     return flow.branch(
@@ -184,7 +192,7 @@ def _binary(flow: Flow, name: str, a: Int | Float, b: Int | Float) -> Value:
 
 def _float_binary(flow: Flow, name: str, a: Float, b: Float) -> Value:
     if name == "Pow":
-        return calls.inline(flow, prelude.power, [a, b])
+        return flow.inline(prelude.power, [a, b])
     if name in ("Div", "FloorDiv", "Mod"):
         flow.fault_if(comparisons.equal(flow, b, floating(0.0)), "divide_by_zero", ZeroDivisionError)
     if name not in _FOLDS:

@@ -1,30 +1,18 @@
-"""Converts optional values, tuples and times between their abstract values and their structs in memory."""
+"""Converts optional values, tuples and compounds between their abstract values and their structs in memory."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeGuard, cast
 
-from ..._layouts.composites import (
-    DATETIME,
-    TIMES,
-    KeyedType,
-    OptionalType,
-    TimeType,
-    TupleType,
-    optional_type,
-    tuple_type,
-)
-from ..._layouts.types import ArrayType, Composite, DequeType, Layout, ListType, RecordType, describe, within
+from ..._layouts.composites import OptionalType, TupleType, optional_type, tuple_type
+from ..._layouts.types import Composite, Layout, ListType, RecordType, describe, within
 from .. import prelude
-from ..library.arrays import ndarrays
-from ..library.containers import builders
-from ..library.times import datetimes
-from ..syntax import calls, expressions
 from . import comparisons, places
 from .ir import Local, Operand, zeroes
-from .values import NONE, TRUE, Bool, Items, Maybe, Ref, RootKind, Time, Value, as_bool, kind_name
+from .optionals import unwrap
+from .values import NONE, TRUE, Bool, Compound, Items, Maybe, Ref, RootKind, Value, as_bool, kind_name
 
 if TYPE_CHECKING:
     from .flow import Flow
@@ -38,8 +26,8 @@ def loaded(flow: Flow, ref: Ref) -> Value:
             return Maybe(is_absent, places.read(flow, ref, "some"), is_unbound=False, keeps_none=True)
         case TupleType():
             return Items(tuple(places.read(flow, ref, name) for name in ty.fields))
-        case TimeType():
-            return datetimes.loaded(flow, ty, [places.read(flow, ref, name) for name in ty.fields])
+        case Composite():
+            return flow.library.first(lambda row: row.loaded(flow, ref)) or ref
     return ref
 
 
@@ -49,14 +37,18 @@ def may_be_plain(ref: Ref) -> bool:
 
 
 def is_mutable(ty: Layout) -> bool:
-    return isinstance(ty, ListType | RecordType) and not isinstance(ty, OptionalType | TupleType | TimeType)
+    return ty.is_mutable if isinstance(ty, Composite) else isinstance(ty, ListType | RecordType)
 
 
-def converts(value: Value, ty: Layout) -> bool:
+def is_collection(ty: Layout) -> TypeGuard[ListType | RecordType]:
+    """Returns whether this is the type of a list or a container, and not that of a record or an immutable value."""
+    return isinstance(ty, ListType | Composite) and is_mutable(ty)
+
+
+def converts(flow: Flow, value: Value, ty: Layout) -> bool:
     """Returns whether storing the value as this type is the job of `converted` here."""
     inner = value.value if isinstance(value, Maybe) else value
-    is_special = builders.is_deque(inner) or ndarrays.is_array(inner) or value == NONE
-    return is_special or isinstance(ty, Composite | DequeType | ArrayType)
+    return value == NONE or isinstance(ty, Composite) or any(row.converts(inner, ty) for row in flow.library.types)
 
 
 def converted(flow: Flow, value: Value, ty: Layout, into: RootKind, *, is_plain: bool) -> Operand:
@@ -64,14 +56,12 @@ def converted(flow: Flow, value: Value, ty: Layout, into: RootKind, *, is_plain:
         return _optional(flow, value, ty, into, is_plain)
     if value == NONE:
         flow.refuse(f"None cannot be stored as {describe(ty)}; write `{describe(ty)} | None` as the type")
-    value = expressions.unwrap(flow, value)
-    if isinstance(ty, ArrayType) or ndarrays.is_array(value):
-        return ndarrays.converted(flow, value, ty, into)
-    if isinstance(ty, KeyedType | DequeType):
-        return builders.converted(flow, value, ty, into)
+    value = unwrap(flow, value)
+    if own := flow.library.first(lambda row: row.converted(flow, value, ty, into)):
+        return own
     is_tuple = isinstance(ty, TupleType) and kind_name(value) == "tuple"
-    is_time = isinstance(value, Time) and TIMES.get(value.kind) == ty
-    if not (isinstance(value, Items | Time) and isinstance(ty, Composite) and (is_tuple or is_time)):
+    is_compound = isinstance(value, Compound) and value.layout == ty
+    if not (isinstance(value, Items | Compound) and isinstance(ty, Composite) and (is_tuple or is_compound)):
         advice = (
             "write `list(...)`" if isinstance(ty, ListType) else "store a value of that type, or change the annotation"
         )
@@ -108,8 +98,8 @@ def common_type(values: Sequence[Value]) -> Layout | None:
     if any(it == NONE or isinstance(it, Maybe) for it in values):
         inner = common_type([it.value if isinstance(it, Maybe) else it for it in values if it != NONE])
         return inner and optional_type(inner)
-    if values and all(isinstance(it, Time) and it.kind == kind_name(values[0]) for it in values):
-        return TIMES.get(kind_name(values[0]))
+    if values and all(isinstance(it, Compound) and it.kind == kind_name(values[0]) for it in values):
+        return cast(Compound, values[0]).layout
     rows = [it.parts for it in values if isinstance(it, Items) and it.kind == "tuple"]
     if not rows or len(rows) < len(values):
         return places.element_type(values)
@@ -124,14 +114,16 @@ def keeping_none(value: Value) -> Value:
     return replace(value, keeps_none=True) if isinstance(value, Maybe) else value
 
 
-def compares_by_parts(ty: Layout) -> bool:
+def compares_by_parts(flow: Flow, ty: Layout) -> bool:
     """Returns whether equal values of this type may differ in memory, as dicts in two orders do."""
-    return any(isinstance(it, KeyedType | OptionalType) or it == DATETIME for it in within(ty))
+    return any(
+        isinstance(it, OptionalType) or row.has_several_forms(it) for it in within(ty) for row in flow.library.types
+    )
 
 
 def equal_by_parts(flow: Flow, a: Ref, b: Ref) -> Bool:
     """Compares two records or lists of one type as CPython does."""
     if isinstance(a.ty, ListType):
-        return as_bool(calls.inline(flow, prelude.lists_equal, [a, b]))
+        return as_bool(flow.inline(prelude.lists_equal, [a, b]))
     fields = [Items(tuple(places.read(flow, it, name) for name in a.ty.fields)) for it in (a, b)]
     return comparisons.equal(flow, *fields)

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from ..._layouts.composites import OptionalType, plain
+from ..._layouts import composites
+from ..._layouts.composites import OptionalType
 from ..._layouts.types import (
     BOOL,
     CAPACITY_MAX,
@@ -17,7 +18,6 @@ from ..._layouts.types import (
     I128,
     U64,
     USIZE,
-    ArrayType,
     Composite,
     EnumType,
     FloatType,
@@ -30,10 +30,9 @@ from ..._layouts.types import (
     size,
     within,
 )
-from ..library.arrays import ndarrays
-from ..syntax import expressions
 from . import aliases, comparisons, integers, numbers, packing, sequences, shared_lists
 from .ir import Block, Const, Local, LocalId, Operand, const, place_of, zeroes
+from .optionals import unwrap
 from .values import (
     Bool,
     EnumMember,
@@ -119,7 +118,7 @@ def read(flow: Flow, ref: Ref, step: str | Int) -> Value:
         aliases.check_read(flow, ref, step if isinstance(step, str) else None)
         _raise_index_error(flow, ref, step)
         value = value_of(flow, flow.assign(Local(ty), {"Load": place(flow, ref, step)}))
-        if isinstance(ref.ty, ArrayType):
+        if isinstance(ref.ty, ListType) and ref.ty.holds_numpy:
             return with_numpy(value, ty)
         is_plain = isinstance(ref.ty, ListType) and ref.ty.is_plain or packing.may_be_plain(ref)
         return with_numpy(value, flow.numpy_elements.get(ty)) if is_plain else value
@@ -154,7 +153,7 @@ def write(flow: Flow, ref: Ref, step: str | Int, value: Value) -> None:
     if isinstance(value, Ref) and value.root is ref.root and value.steps == own and ref.root.kind == "state":
         # The object is stored where it is.
         return
-    value = ndarrays.without_own_view(flow, value, ref, step)
+    value = flow.type_of(value).before_store(flow, value, ref, step) or value
     aliases.before_mutation(flow, ref)
     is_larger = isinstance(value, Text) and isinstance(ty, TextType) and value.capacity > ty.capacity
     is_larger |= isinstance(value, Int) and ty == I64 and value.lo >= 0 and value.hi > I64.hi
@@ -176,9 +175,9 @@ def write(flow: Flow, ref: Ref, step: str | Int, value: Value) -> None:
 
 def to_field(flow: Flow, value: Value, ty: Layout, into: RootKind) -> Operand:
     """Converts a value for a record's field. A list is copied, and `shared_lists.py` checks that this cannot show."""
-    if packing.converts(value, ty):
+    if packing.converts(flow, value, ty):
         return packing.converted(flow, value, ty, into, is_plain=False)
-    value = expressions.unwrap(flow, value)
+    value = unwrap(flow, value)
     if not isinstance(ty, ListType) or kind_name(value) != "list":
         return converted(flow, value, ty, into)
     if isinstance(value, Items):
@@ -203,9 +202,9 @@ def converted(flow: Flow, value: Value, ty: Layout, into: RootKind = "local", *,
     Refuses a value that cannot be converted. With `is_plain`, the destination is an element of an ordinary Python list,
     where CPython would not turn an int into a float.
     """
-    if packing.converts(value, ty):
+    if packing.converts(flow, value, ty):
         return packing.converted(flow, value, ty, into, is_plain=is_plain)
-    value = expressions.unwrap(flow, value)
+    value = unwrap(flow, value)
     if is_plain and (marked := numpy_type(value)):
         flow.numpy_elements[ty] = min(marked, flow.numpy_elements.get(ty, marked), key=size)
     if isinstance(ty, IntType) and numbers.is_number(value) and not isinstance(value, Float):
@@ -367,10 +366,10 @@ def element_type(values: Sequence[Value]) -> Layout | None:
 
 def variable_type(ty: Layout) -> Layout:
     """Returns the type that an annotation gives a variable. Unlike a field, a variable does not narrow numbers."""
-    if isinstance(ty, ListType) and not isinstance(ty, ArrayType):
+    if isinstance(ty, ListType) and not ty.holds_numpy:
         return replace(ty, element=variable_type(ty.element), is_plain=True)
     if isinstance(ty, Composite):
-        return plain(ty, variable_type)
+        return composites.plain(ty, variable_type)
     return F64 if ty == F32 else I128 if ty == U64 else I64 if isinstance(ty, IntType) else ty
 
 

@@ -1,30 +1,22 @@
-"""Lengths, indices, slices, iteration and comprehensions."""
+"""Lengths, elements, iteration, and new lists."""
 
 from __future__ import annotations
 
-import ast
+import enum
 import math
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from ..._layouts.composites import DictType, KeyedType
-from ..._layouts.types import BOOL, CAPACITY_MAX, U8, U64, USIZE, ListType
-from ..library import context
-from ..library.arrays import ndarrays, numpy_values
-from ..library.containers import keyed
-from ..library.text import strings
-from ..syntax import expressions, generators, objects, statements
-from . import aliases, comparisons, integers, numbers, packing, places
-from .frames import Frame
+from ..._layouts.types import BOOL, CAPACITY_MAX, U64, USIZE, ListType
+from . import aliases, comparisons, constants, integers, numbers, packing, places
+from .frames import Consumer
 from .integers import ONE, ZERO
-from .ir import Local, LocalId, arith, const, place_of
-from .liveness import assigned
+from .ir import Local, LocalId, arith, const
+from .optionals import unwrap
 from .values import (
     FALSE,
     NONE,
-    TRUE,
     Bool,
     EnumMember,
     Float,
@@ -34,8 +26,6 @@ from .values import (
     Maybe,
     Ref,
     Static,
-    TableRows,
-    Text,
     Value,
     integer,
     kind_name,
@@ -52,42 +42,32 @@ FUEL = 1 << 16
 _UNROLLED_MAX = 8
 
 
-def _stored_length(flow: Flow, place: object, capacity: int) -> Int:
+def stored_length(flow: Flow, place: object, capacity: int) -> Int:
     result = Local(USIZE)
     flow.emit({"Bounded": {"op": "Len", "on": place, "args": [], "to": LocalId(result)}})
     return Int(result, 0, capacity)
 
 
-def text_bytes(flow: Flow, text: Text) -> Int:
-    return (
-        _stored_length(flow, place_of(text.op), text.capacity)
-        if isinstance(text.op, Local)
-        else integer(len(text.known.encode()))
-    )
-
-
-def text_byte(flow: Flow, text: Text, at: Int) -> Int:
-    local = text.op if isinstance(text.op, Local) else flow.assign(Local(text.op.ty), {"Use": text.op})
-    place = {"root": LocalId(local), "steps": [{"Index": integers.operand(flow, at, USIZE)}]}
-    return Int(flow.assign(Local(U8), {"Load": place}), 0, U8.hi)
+def as_sequence(flow: Flow, value: Value) -> Value:
+    """Returns what a loop over the value walks through, such as the members of an enum or the characters of a string."""
+    if isinstance(value, Static) and isinstance(value.obj, enum.EnumMeta):
+        return constants.lift(flow, tuple(value.obj))
+    return flow.type_of(value).as_sequence(flow, value) or value
 
 
 def length(flow: Flow, value: Value) -> Int:
-    match value := expressions.unwrap(flow, value, TypeError):
+    value = unwrap(flow, value, TypeError)
+    if own := flow.type_of(value).length(flow, value):
+        return own
+    match value:
         case Items():
             return integer(len(value.parts))
         case Ref(ty=ListType() as ty):
             aliases.check_read(flow, value)
-            return integer(ty.capacity) if ty.is_fixed else _stored_length(flow, places.place(flow, value), ty.capacity)
-        case TableRows():
-            return context.row_count(flow, value)
-        case Ref(ty=KeyedType()):
-            return keyed.length(flow, value)
-        case Lazy(kind="range" | "reversed" | "characters"):
+            return integer(ty.capacity) if ty.is_fixed else stored_length(flow, places.place(flow, value), ty.capacity)
+        case Lazy(kind="range" | "reversed"):
             return numbers.as_int(flow, value.parts[1])
-        case Lazy(kind="ndarray"):
-            return numpy_values.length(value)
-        case Lazy(kind="enumerate" | "iter" | "dict_keys" | "dict_values" | "dict_items"):
+        case Lazy(kind="enumerate" | "iter"):
             return length(flow, value.parts[0])
         case Lazy(kind="zip") if value.parts:
             shortest = length(flow, value.parts[0])
@@ -129,21 +109,14 @@ def new_range(flow: Flow, start: Int, stop: Int, step: Int) -> Lazy:
 
 def element(flow: Flow, value: Value, at: Int) -> Value:
     """Returns the element at a normalised index. For a range or an iterator, the caller guarantees the bounds."""
-    match value := expressions.unwrap(flow, value):
-        case Ref(ty=KeyedType()) | Lazy(kind="dict_keys" | "dict_values" | "dict_items"):
-            return keyed.element(flow, value, at)
+    value = unwrap(flow, value)
+    if own := flow.type_of(value).element(flow, value, at):
+        return own
+    match value:
         case Ref():
             return places.read(flow, value, at)
-        case Lazy(kind="characters"):
-            return strings.character(flow, value, at)
         case Lazy(kind="iter"):
             return element(flow, value.parts[0], at)
-        case TableRows():
-            if flow.catches(IndexError):
-                check_index(flow, at, length(flow, value))
-            return context.row(flow, value, at)
-        case Lazy(kind="ndarray"):
-            return numpy_values.element(flow, value, at)
         case Items():
             return _item_at(flow, value, at)
         case Lazy(kind="range"):
@@ -206,70 +179,6 @@ def normalized_index(flow: Flow, value: Value, index: Value, size: Int | None = 
     return integers.binary(flow, "Add", at, shift)
 
 
-def subscript(flow: Flow, value: Value, index: Value) -> Value:
-    value = expressions.unwrap(flow, value, TypeError)
-    if item := objects.call_special(flow, value, "__getitem__", index):
-        return item
-    bounds = index if isinstance(index, Lazy) and index.kind == "slice" else None
-    if ndarrays.is_array(value):
-        constant = bounds and isinstance(value, Lazy) and numpy_values.sliced(flow, value, bounds)
-        return constant or ndarrays.subscript(flow, value, index)
-    if bounds:
-        return _sliced(flow, value, bounds)
-    match value:
-        case Static(obj=dict() as table):
-            entries = expressions.dict_entries(flow, table)
-            return lookup(flow, index, entries, lambda: flow.fault("out_of_bounds", KeyError))
-        case Items() | Ref(ty=ListType()) | TableRows():
-            return element(flow, value, normalized_index(flow, value, index))
-        case Ref(ty=DictType()):
-            return keyed.find_for_reading(flow, value, index)[1]
-        case Text():
-            return strings.subscript(flow, value, index)
-    flow.refuse(f"{kind_name(value)} cannot be indexed; use a list, a tuple or a dict")
-
-
-def _step(flow: Flow, bounds: Lazy) -> int:
-    step = ONE if bounds.parts[2] == NONE else bounds.parts[2]
-    if isinstance(step, Maybe) or not (known := numbers.as_int(flow, step).known):
-        flow.refuse("the step of a slice must be a constant other than 0; loop over a `range` instead")
-    return known
-
-
-def slice_indices(flow: Flow, size: Int, bounds: Lazy) -> Lazy:
-    """Returns the range of the indices that a slice selects of a sequence of this size."""
-    step = integer(_step(flow, bounds))
-    low, high = (ZERO, size) if step.lo > 0 else (integer(-1), integers.binary(flow, "Sub", size, ONE))
-
-    def position(bound: Value, default: Int) -> Int:
-        def of(it: Value) -> Int:
-            return default if it == NONE else integers.clamped(flow, normalized_index(flow, NONE, it, size), low, high)
-
-        return numbers.as_int(flow, expressions.with_each_none(flow, [bound], of))
-
-    first, end = map(position, bounds.parts[:2], (low, high) if step.lo > 0 else (high, low))
-    return new_range(flow, first, end, step)
-
-
-def _sliced(flow: Flow, value: Value, bounds: Lazy) -> Value:
-    if isinstance(value, Items) and not any(isinstance(it, Maybe) for it in bounds.parts):
-        ends = [None if it == NONE else numbers.as_int(flow, it).known for it in bounds.parts[:2]]
-        if ends.count(None) == bounds.parts[:2].count(NONE):
-            parts = value.parts[ends[0] : ends[1] : _step(flow, bounds)]
-            return Items(parts, "tuple" if value.kind == "tuple" else "list")
-    characters = strings.characters(flow, value) if isinstance(value, Text) else None
-    if kind_name(value := characters or value) not in ("list", "characters"):
-        flow.refuse(
-            f"{kind_name(value)} cannot be sliced" + " by variables" * isinstance(value, Items) + "; use a list"
-        )
-    indices = slice_indices(flow, length(flow, value), bounds)
-    if characters:
-        return strings.picked(flow, characters, indices)
-    return collect(
-        flow, lambda add: iterate(flow, indices, lambda at: add(element(flow, value, numbers.as_int(flow, at))))
-    )
-
-
 def counted_loop(flow: Flow, end: Callable[[], Int], most: int, body: Callable[[Int], object]) -> None:
     """Compiles a loop whose index runs from 0 to `end()`, which is evaluated before each iteration.
 
@@ -293,37 +202,33 @@ def counted_loop(flow: Flow, end: Callable[[], Int], most: int, body: Callable[[
         flow.trip_counts.pop()
 
 
-def iterate(flow: Flow, value: Value, body: Callable[[Value], object]) -> None:
+def iterate(flow: Flow, value: Value, body: Consumer) -> None:
     """Compiles `body` for each element of the value, as a loop or unrolled."""
-    value = expressions.as_sequence(flow, expressions.unwrap(flow, value, TypeError))
-    if isinstance(value, Lazy) and isinstance(value.code, generators.Suspended):
-        return generators.iterate(flow, value, body)
+    value = as_sequence(flow, unwrap(flow, value, TypeError))
     if isinstance(value, Lazy) and value.kind == "generator":
-        return generate(flow, value, body, expressions.evaluate)
+        value.code.iterate(flow, value, body)
+        return
     size, key = length(flow, value), flow.pin(value)
+
+    def step(at: Int) -> None:
+        body(element(flow, flow.usable(flow.variables[key]), at))
+
     if size.known is not None and _unrolls(value):
         flow.trip_counts.append(size.known)
         try:
             for at in range(size.known):
-                body(element(flow, flow.usable(flow.variables[key]), integer(at)))
+                step(integer(at))
         finally:
             flow.trip_counts.pop()
-    else:
-
-        def step(at: Int) -> None:
-            keyed.note_step(flow, key, at, size)
-            body(element(flow, flow.usable(flow.variables[key]), at))
-
+    elif not flow.library.first(lambda row: row.loop(flow, key, size, step)):
         # The length is read in each iteration, because the body may resize the list.
-        keyed.watch(flow, key)
-        counted_loop(flow, lambda: length(flow, keyed.watched(flow, key, size)), size.hi, step)
-        keyed.unwatch(flow, key)
+        counted_loop(flow, lambda: length(flow, flow.usable(flow.variables[key])), size.hi, step)
     flow.unpin(key)
 
 
 def spread(flow: Flow, value: Value) -> list[Value]:
     """Returns each element of a sequence of a constant length, for `*value`."""
-    value = expressions.as_sequence(flow, expressions.unwrap(flow, value, TypeError))
+    value = as_sequence(flow, unwrap(flow, value, TypeError))
     size = None if kind_name(value) == "generator" else length(flow, value).known
     if size is None:
         flow.refuse(
@@ -340,58 +245,21 @@ def _unrolls(value: Value) -> bool:
     return isinstance(value, Items) and (len(value.parts) <= _UNROLLED_MAX or not _fits_array(value))
 
 
-@contextmanager
-def scope(flow: Flow, parent: Frame, node: ast.expr, names: set[str]) -> Iterator[Frame]:
-    """Yields the frame of a comprehension or lambda, and removes the frame's variables afterwards."""
-    frame = Frame(next(flow.serials), parent.function, parent.source, node, names, parent.is_prelude, parent)
-    yield frame
-    flow.end_scope(frame.serial)
+def survey(flow: Flow, produce: Callable[[Consumer], object]) -> tuple[list[Value], int]:
+    """Returns the items that `produce` passes to its callback in a dry run, and how many there may be at run time."""
+    found: list[Value] = []
+    depth, most = len(flow.trip_counts), 0
+
+    def note(item: Value) -> None:
+        nonlocal most
+        found.append(item)
+        most = max(most, math.prod(flow.trip_counts[depth:]))
+
+    flow.dry_run(lambda: produce(note))
+    return found, most
 
 
-def generator(flow: Flow, node: ast.GeneratorExp | ast.ListComp) -> Lazy:
-    """Returns a lazy generator. As in CPython, its outermost iterable is evaluated at once."""
-    return Lazy("generator", (expressions.iterable(flow, node.generators[0].iter),), (node, flow.frame))
-
-
-def generate(
-    flow: Flow, lazy: Lazy, body: Callable[[Value], object], element: Callable[[Flow, ast.expr], Value]
-) -> None:
-    """Compiles a generator's clauses as nested loops, with `body` inlined where the generator yields an `element`."""
-    node, parent = lazy.code
-    names = {name for clause in node.generators for name in assigned(clause.target)}
-
-    def clauses(frame: Frame, at: int) -> Value:
-        if at == len(node.generators):
-            with flow.inside(frame):
-                item = element(flow, node.elt)
-            body(item)
-            return NONE
-        clause = node.generators[at]
-
-        def each(item: Value) -> None:
-            with flow.inside(frame):
-                statements.assign(flow, clause.target, item)
-                passes = (
-                    expressions.condition(flow, ast.copy_location(ast.BoolOp(ast.And(), clause.ifs), node))
-                    if clause.ifs
-                    else TRUE
-                )
-            flow.branch(passes, lambda: clauses(frame, at + 1), lambda: NONE)
-            for name in assigned(clause.target):
-                flow.variables.pop((frame.serial, name), None)
-
-        with flow.inside(frame):
-            items = expressions.iterable(flow, clause.iter) if at else lazy.parts[0]
-        iterate(flow, items, each)
-        return NONE
-
-    with scope(flow, parent, node, names) as inner:
-        clauses(inner, 0)
-
-
-def collect(
-    flow: Flow, produce: Callable[[Callable[[Value], object]], object], least: int = 1, room: int | None = None
-) -> Value:
+def collect(flow: Flow, produce: Callable[[Consumer], object], least: int = 1, room: int | None = None) -> Value:
     """Returns a new list of the items that `produce` passes to its callback.
 
     A dry run finds the element type, and the capacity from the trip counts of the loops around the callback. Where
@@ -402,7 +270,7 @@ def collect(
 
     def note(item: Value) -> None:
         nonlocal capacity
-        found.append(item if isinstance(item, Maybe) and item.keeps_none else expressions.unwrap(flow, item))
+        found.append(item if isinstance(item, Maybe) and item.keeps_none else unwrap(flow, item))
         capacity = max(capacity, math.prod(flow.trip_counts[depth:]))
 
     # Within a dry run, only the list's type matters. A second pass would double the time for each level of nesting.
@@ -433,12 +301,12 @@ def collect(
 def append(flow: Flow, ref: Ref, item: Value) -> None:
     assert isinstance(ref.ty, ListType)
     stored = places.to_store(flow, item, ref, ref.ty.element)
-    end = _stored_length(flow, places.place(flow, ref), ref.ty.capacity)
+    end = stored_length(flow, places.place(flow, ref), ref.ty.capacity)
     places.list_op(flow, ref, "Insert", integers.operand(flow, end, USIZE), stored)
 
 
 def concatenated(flow: Flow, a: Value, b: Value) -> Value:
-    def both(add: Callable[[Value], object]) -> None:
+    def both(add: Consumer) -> None:
         iterate(flow, a, add)
         iterate(flow, b, add)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal, TypeAlias
+from typing import Any, ClassVar, Literal, TypeAlias, TypeGuard
 
 from ..._layouts.types import (
     BOOL,
@@ -18,8 +18,6 @@ from ..._layouts.types import (
     I64,
     I128,
     U64,
-    ArrayType,
-    DequeType,
     EnumType,
     IntType,
     Layout,
@@ -118,39 +116,35 @@ class Items:
 
     parts: tuple[Value, ...]
     kind: Literal["tuple", "list", "frozen"] = "tuple"
-
-
-class IsoDate(Items):
-    """The named tuple that `isocalendar` returns."""
-
-    FIELDS = ("year", "week", "weekday")
+    # The names of the parts, in a subclass for a named tuple.
+    FIELDS: ClassVar[tuple[str, ...]] = ()
 
 
 @dataclass(frozen=True)
 class Lazy:
     """An iterator, a slice, a lambda or a nested function, which is expanded where it is used.
 
-    For a generator or function, `code` holds the syntax and the defining frame, or is a `generators.Suspended`.
-    For a container's method, it is the name.
+    The language's kinds are "range", "enumerate", "zip", "reversed", "iter", "generator", "slice", "lambda", "function"
+    and "method", and the library's types add their own. For a function, `code` holds the syntax and the defining frame.
+    For a generator, it is an object with the method `iterate`, and for a method, the name.
     """
 
-    kind: (
-        Literal["range", "enumerate", "zip", "reversed", "generator", "lambda", "function", "slice", "ndarray"]
-        | ContainerKind
-    )
+    kind: str
     parts: tuple[Value, ...]
     code: Any = None
 
 
-ContainerKind: TypeAlias = Literal["dict_keys", "dict_values", "dict_items", "characters", "iter", "method"]
-
-
 @dataclass(frozen=True)
-class Time:
-    """A datetime, date, time, timedelta or timezone, as the integers that `prelude_times.py` describes."""
+class Compound:
+    """An immutable value of a library's type, such as a date, as the numbers that it consists of."""
 
     kind: str
     parts: tuple[Value, ...]
+
+    @property
+    def layout(self) -> Layout | None:
+        """The struct that stores the parts, or None if the value cannot be stored."""
+        return None
 
 
 RootKind: TypeAlias = Literal["state", "local", "message", "constant"]
@@ -238,25 +232,17 @@ class Unusable:
     cause: str
 
 
-@dataclass(frozen=True)
-class Grid:
-    """What NumPy would make an array of. `at` emits the code that reads the number at one index for each axis.
-
-    `number` is the dtype. It is None for a single number that may be an int or a float.
-    """
-
-    shape: tuple[Int, ...]
-    number: Layout | None
-    at: Callable[..., Value]
-
-
-Value: TypeAlias = Int | Scalar | IntOrFloat | Maybe | Items | Lazy | Time | Ref | Static | TableRows | Unusable
+Value: TypeAlias = Int | Scalar | IntOrFloat | Maybe | Items | Lazy | Compound | Ref | Static | TableRows | Unusable
 
 NONE = Static(None)
 CTX = Static(object())
 UNBOUND = Unusable("is not assigned yet; assign it first")
 DEAD = Unusable("is no longer needed")
 TRUE, FALSE = Bool(const(BOOL, True)), Bool(const(BOOL, False))
+
+
+def is_slice(value: Value) -> TypeGuard[Lazy]:
+    return isinstance(value, Lazy) and value.kind == "slice"
 
 
 def as_bool(value: Value) -> Bool:
@@ -303,6 +289,11 @@ def with_numpy(value: Value, ty: Layout | None) -> Value:
     return value
 
 
+def plain(value: Value) -> Value:
+    """Returns the number as Python's own, as `float` and the functions of `math` take it."""
+    return with_numpy(value, None)
+
+
 def limits(is_wide: bool) -> tuple[int, int]:
     """Returns the bounds beyond which an integer overflows."""
     return I64.lo, U64.hi if is_wide else I64.hi
@@ -342,15 +333,13 @@ def kind_name(value: Value) -> str:
     match value:
         case EnumMember():
             return describe(value.ty)
-        case Ref(ty=ArrayType()):
-            return "ndarray"
-        case Ref(ty=ListType()):
-            return "deque" if isinstance(value.ty, DequeType) else "list"
+        case Ref(ty=ListType() as ty):
+            return ty.class_name
         case Ref(ty=RecordType() as ty):
             return ty.cls.__name__
         case Items():
             return "tuple" if value.kind == "tuple" else "list"
-        case Lazy() | Time():
+        case Lazy() | Compound():
             return value.kind
         case Maybe():
             return f"{kind_name(value.value)} or None"

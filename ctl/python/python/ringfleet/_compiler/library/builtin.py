@@ -8,19 +8,23 @@ import functools
 import math
 import sys
 from collections.abc import Callable
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from ..._actors.decorators import key_hash
 from ..._layouts.types import BOOL, F64, RecordType
 from .. import prelude
-from ..core import aliases, comparisons, integers, numbers, places, sequences
+from ..core import aliases, comparisons, integers, numbers, operators, packing, places, sequences, user_classes
+from ..core.flow import Flow
 from ..core.integers import ONE, ZERO
 from ..core.ir import arith, const
+from ..core.optionals import unwrap, with_each_none
+from ..core.table import inlined_call, invoke
 from ..core.values import (
     FALSE,
     NONE,
     TRUE,
     Bool,
+    Compound,
     Float,
     Int,
     Items,
@@ -30,25 +34,18 @@ from ..core.values import (
     Root,
     Static,
     Text,
-    Time,
     Value,
     floating,
     integer,
     kind_name,
     limits,
     numpy_type,
+    plain,
     refs,
 )
 from ..prelude import algorithms, mathematics
-from ..syntax import calls, expressions, objects, statements
-from . import lists, standard
-from .arrays import array_functions, ndarrays, numpy_values
-from .containers import builders
-from .text import formats, prelude_strings, strings
-from .times import datetimes
-
-if TYPE_CHECKING:
-    from ..core.flow import Flow
+from ..syntax import calls, objects, statements
+from . import keys, lists, standard
 
 _CLOCK = "write `ctx.now_ms()`, or send the time in the message"
 _ADVICE = {
@@ -66,26 +63,30 @@ _ADVICE = {
 }
 
 
-def find(it: object) -> Callable[..., Value] | None:
-    """Returns the function that compiles a call of this builtin, or None."""
-    modules = (builders, strings, datetimes, standard, array_functions)
-    return _FUNCTIONS.get(id(it)) or next(filter(None, (module.find(it) for module in modules)), None)
+def call(flow: Flow, it: object, arguments: list[Value], keywords: dict[str, Value]) -> Value | None:
+    """Compiles a call of a builtin, or of a function of one of the library's types. Returns None for any other object."""
+    if not (known := _FUNCTIONS.get(id(it)) or flow.library.first(lambda row: row.function(it))):
+        return None
+    given = _converted_arguments(flow, it, arguments)
+    given = flow.library.first(lambda row: row.builtin_arguments(flow, it, given, keywords)) or given
+    return invoke(flow, known, getattr(it, "__name__", ""), given, keywords)
 
 
-def takes_iterable(it: object) -> bool:
+def takes_iterators(flow: Flow, it: object) -> bool:
     """Returns whether this builtin accepts an iterator or a key function as an argument."""
     functions = (sum, min, max, any, all, list, sorted, enumerate, zip, math.prod)
-    return any(it is known for known in functions) or bool(builders.find(it) or standard.find(it))
+    rows = (row for row in flow.library.types if row.functions_iterate)
+    return any(it is known for known in functions) or any(row.function(it) for row in rows)
 
 
-def converted_arguments(flow: Flow, it: object, arguments: list[Value]) -> list[Value]:
+def _converted_arguments(flow: Flow, it: object, arguments: list[Value]) -> list[Value]:
     """Returns the arguments as a builtin of numbers takes them: it raises for None, and gives Python's own numbers."""
     converts = getattr(it, "__module__", None) == "math" or any(it is known for known in (int, float, range))
     if converts or it is abs or it is len:
-        arguments = [expressions.unwrap(flow, value, TypeError) for value in arguments]
+        arguments = [unwrap(flow, value, TypeError) for value in arguments]
     if it is math.log and NONE in arguments:
         flow.fault("out_of_bounds", TypeError)
-    return [numpy_values.plain(value) for value in arguments] if converts else arguments
+    return [plain(value) for value in arguments] if converts else arguments
 
 
 def refusal_cause(it: Any) -> str:
@@ -94,22 +95,23 @@ def refusal_cause(it: Any) -> str:
     module = str(getattr(it, "__module__", None) or getattr(owner, "__module__", "")).partition(".")[0]
     if isinstance(it, type) and module not in (*sys.stdlib_module_names, "numpy"):
         return f"a handler cannot make a `{name}`; give the class @rf.record"
-    callables = (*_CALLABLES, dict, iter, next, ord, set)
+    callables = (*_CALLABLES, dict, iter, next, ord, set, str)
     own = module.lstrip("_") if standard.names(module.lstrip("_")) else "builtins"
     known = sorted([*(it.__name__ for it in callables if it.__module__ == own), *standard.names(own)])
     hint = _ADVICE.get(name) or _ADVICE.get(module.lstrip("_")) or _ADVICE.get(type(owner).__name__)
     return f"a handler cannot call `{name}`; {hint or 'it can call your own functions, and ' + ', '.join(known)}"
 
 
-def _inlined(function: Callable[..., Any]) -> Callable[..., Value]:
-    """Returns an implementation that inlines this function of the prelude."""
-    return lambda flow, *arguments, **keywords: calls.inline(flow, function, list(arguments), keywords)
+def _own(flow: Flow, function: object, value: Value) -> Value | None:
+    """Compiles a builtin in the way of the value's type. Returns None if the type has no way of its own."""
+    compile_ = flow.type_of(value).builtins.get(function)
+    return compile_(flow, value) if compile_ else None
 
 
 def _len(flow: Flow, value: Value, /) -> Value:
-    if isinstance(value := expressions.unwrap(flow, value), Text):
-        return calls.inline(flow, prelude.characters, [value]) if value.known is None else integer(len(value.known))
-    return objects.length(flow, value) or sequences.length(flow, expressions.as_sequence(flow, value))
+    value = unwrap(flow, value)
+    own = _own(flow, len, value) or user_classes.length(flow, value)
+    return own or sequences.length(flow, sequences.as_sequence(flow, value))
 
 
 def _range(flow: Flow, first: Value, stop: Value | None = None, step: Value = ONE, /) -> Value:
@@ -119,21 +121,21 @@ def _range(flow: Flow, first: Value, stop: Value | None = None, step: Value = ON
 
 def _enumerate(flow: Flow, items: Value, /, start: Value = ZERO) -> Value:
     if kind_name(items) == "generator":
-        return calls.inline(flow, algorithms.numbered, [items, numbers.as_index(flow, start)])
+        return flow.inline(algorithms.numbered, [items, numbers.as_index(flow, start)])
     return Lazy(
         "enumerate",
-        (statements.materialized(flow, expressions.as_sequence(flow, items)), numbers.as_index(flow, start)),
+        (statements.materialized(flow, sequences.as_sequence(flow, items)), numbers.as_index(flow, start)),
     )
 
 
 def _zip(flow: Flow, *parts: Value, strict: Value = FALSE) -> Value:
     if strict != FALSE and len(parts) > 1:
         return flow.refuse("`strict` is not supported; compare the lengths with `len`")
-    return Lazy("zip", tuple(expressions.as_sequence(flow, part) for part in parts))
+    return Lazy("zip", tuple(sequences.as_sequence(flow, part) for part in parts))
 
 
 def _reversed(flow: Flow, items: Value, /) -> Value:
-    items = expressions.as_sequence(flow, items) if isinstance(items, Text) else items
+    items = sequences.as_sequence(flow, items) if isinstance(items, Text) else items
     return Lazy("reversed", (items, sequences.length(flow, items)))
 
 
@@ -147,23 +149,23 @@ def _min_max(
         return functools.reduce(lambda a, b: integers.min_max(flow, "Max" if is_max else "Min", a, b), ints)
     items = Items(tuple(values)) if rest else first
     arguments = [items, key, TRUE if is_max else FALSE]
-    return calls.inline(flow, prelude.extreme, [*arguments, TRUE if default else FALSE, default or NONE])
+    return flow.inline(prelude.extreme, [*arguments, TRUE if default else FALSE, default or NONE])
 
 
 def _sum(flow: Flow, items: Value, /, start: Value = ZERO) -> Value:
     function = prelude.total if sys.version_info < (3, 12) else prelude.compensated_total
-    return calls.inline(flow, function, [items, start])
+    return flow.inline(function, [items, start])
 
 
 def _round(flow: Flow, number: Value, ndigits: Value = NONE) -> Value:
-    number = expressions.unwrap(flow, number, TypeError)
+    number = unwrap(flow, number, TypeError)
     if isinstance(ndigits, Maybe):
         if not isinstance(number, Int | Bool):
             flow.refuse(
                 "`round` gives an int if these digits are None, and else a float; "
                 "write `round(x) if digits is None else round(x, int(digits))`"
             )
-        return expressions.with_each_none(flow, [ndigits], lambda it: _round(flow, number, it))
+        return with_each_none(flow, [ndigits], lambda it: _round(flow, number, it))
 
     def of(it: Int | Float) -> Value:
         if it.numpy and ndigits != NONE:
@@ -174,14 +176,14 @@ def _round(flow: Flow, number: Value, ndigits: Value = NONE) -> Value:
         if isinstance(it, Int):
             integers.check_size(flow, it)
         digits = integers.clamped(flow, numbers.as_int(flow, ndigits), integer(-400), integer(400))
-        return calls.inline(flow, prelude.round_int if isinstance(it, Int) else prelude.round_float, [it, digits])
+        return flow.inline(prelude.round_int if isinstance(it, Int) else prelude.round_float, [it, digits])
 
     return numbers.for_each_type(flow, number, of)
 
 
 def _int(flow: Flow, value: Value = ZERO, /) -> Value:
-    value = expressions.unwrap(flow, value)
-    return strings.to_int(flow, value) if isinstance(value, Text) else _to_int(flow, value)
+    value = unwrap(flow, value)
+    return _own(flow, int, value) or _to_int(flow, value)
 
 
 def _to_int(flow: Flow, value: Value) -> Value:
@@ -198,11 +200,8 @@ def _rounding(op: str) -> Callable[..., Value]:
 
 
 def _float(flow: Flow, value: Value = ZERO, /) -> Value:
-    if not isinstance(value := expressions.unwrap(flow, value), Text):
-        return numbers.as_float(flow, value)
-    with suppress(TypeError, ValueError):
-        return floating(float(value.known))
-    return calls.inline(flow, prelude_strings.parsed_float, [value])
+    value = unwrap(flow, value)
+    return _own(flow, float, value) or numbers.as_float(flow, value)
 
 
 def _infinity_test(name: str) -> Callable[..., Value]:
@@ -224,7 +223,7 @@ def _copysign(flow: Flow, size: Value, sign: Value, /) -> Value:
 
 
 def _replace(flow: Flow, record: Value, /, **changes: Value) -> Value:
-    record = expressions.unwrap(flow, record)
+    record = unwrap(flow, record)
     if not isinstance(record, Ref) or type(record.ty) is not RecordType:
         flow.refuse(f"a record is needed here, not {kind_name(record)}; use a class with @rf.record")
     for name in changes.keys() - record.ty.fields.keys():
@@ -235,37 +234,31 @@ def _replace(flow: Flow, record: Value, /, **changes: Value) -> Value:
 
 def _copy(flow: Flow, value: Value, /) -> Value:
     if isinstance(value, Maybe):
-        return expressions.with_each_none(flow, [value], lambda it: _copy(flow, it))
-    if ndarrays.is_array(value):
-        return ndarrays.copied(flow, ndarrays.grid(flow, value))
-    if builders.kind(value):
-        return builders.copy_of(flow, value)
-    return (
-        sequences.to_list(flow, value)
-        if kind_name(value) == "list"
-        else _replace(flow, value)
-        if isinstance(value, Ref)
-        else value
-    )
+        return with_each_none(flow, [value], lambda it: _copy(flow, it))
+    if own := _own(flow, copy.copy, value):
+        return own
+    if kind_name(value) == "list":
+        return sequences.to_list(flow, value)
+    return _replace(flow, value) if isinstance(value, Ref) else value
 
 
 def _deepcopy(flow: Flow, value: Value, /) -> Value:
     if isinstance(value, Maybe):
-        return expressions.with_each_none(flow, [value], lambda it: _deepcopy(flow, it))
-    if ndarrays.is_array(value):
-        return _copy(flow, value)
+        return with_each_none(flow, [value], lambda it: _deepcopy(flow, it))
+    if own := _own(flow, copy.deepcopy, value):
+        return own
     if isinstance(value, Items):
         if len(list(refs(value))) > 1:
             flow.refuse("`deepcopy` would keep an object that stands twice here as one; copy each by itself")
         parts = tuple(_deepcopy(flow, part) for part in value.parts)
         return places.frozen(Items(parts)) if value.kind == "tuple" else Items(parts, "list")
     if not isinstance(value, Ref):
-        return builders.copy_of(flow, value, is_deep=True) if builders.kind(value) else value
+        return value
     aliases.check_read(flow, value)
     copied = Ref(Root(places.copy_of(flow, value), "local"), (), value.ty)
     # In CPython, the copy of a field's list is an ordinary list, which does not convert its elements.
-    is_record = isinstance(value.ty, RecordType) and not builders.kind(value)
-    return copied if is_record else places.new_list(flow, copied, places.variable_type(value.ty))  # type: ignore[arg-type]
+    ty = places.variable_type(value.ty)
+    return places.new_list(flow, copied, ty) if packing.is_collection(ty) else copied
 
 
 def _library(flow: Flow, name: Value, *arguments: Value) -> Value:
@@ -289,34 +282,22 @@ def _of_floats(function: Callable[..., Any]) -> Callable[..., Value]:
 
     def call(flow: Flow, *arguments: Value, **keywords: Value) -> Value:
         floats: list[Value] = [numbers.as_float(flow, it) for it in arguments]
-        named = {name: numpy_values.plain(numbers.as_float(flow, it)) for name, it in keywords.items()}
-        return calls.inline(flow, function, floats, named)
+        named = {name: plain(numbers.as_float(flow, it)) for name, it in keywords.items()}
+        return flow.inline(function, floats, named)
 
     return call
 
 
 def _hypot(flow: Flow, *coordinates: Value) -> Value:
-    return calls.inline(flow, mathematics.hypot, [Items(tuple(numbers.as_float(flow, it) for it in coordinates))])
+    return flow.inline(mathematics.hypot, [Items(tuple(numbers.as_float(flow, it) for it in coordinates))])
 
 
 def _gcd(flow: Flow, *values: Value) -> Value:
     # The magnitude of the least `i64` needs a wide integer, but the result rarely does.
     ints = [numbers.as_int(flow, it) for it in values]
     wide, is_wide = tuple(dataclasses.replace(it, is_wide=True) for it in ints), any(it.is_wide for it in ints)
-    result = numbers.as_int(flow, calls.inline(flow, mathematics.gcd, [Items(wide)]))
+    result = numbers.as_int(flow, flow.inline(mathematics.gcd, [Items(wide)]))
     return dataclasses.replace(integers.range_checked(flow, result, *limits(is_wide)), is_wide=is_wide)
-
-
-def _abs(flow: Flow, value: Value, /) -> Value:
-    if isinstance(value := expressions.unwrap(flow, value), Time):
-        return datetimes.unary(flow, value, lambda it: integers.absolute(flow, it))
-    if ndarrays.is_array(value):
-        return ndarrays.mapped(flow, [ndarrays.grid(flow, value)], lambda it: _abs(flow, it))
-    return numpy_values.unary(
-        flow,
-        expressions.unwrap(flow, value),
-        lambda it: numbers.for_each_type(flow, it, lambda number: numbers.absolute(flow, number)),
-    )
 
 
 def _catches(flow: Flow, error: Static) -> Value:
@@ -332,17 +313,17 @@ def _call_without_effects(flow: Flow, key: Value, item: Value) -> Value:
 
 
 def _is_float(flow: Flow, value: Value) -> Value:
-    if isinstance(value, Time):
+    if isinstance(value, Compound):
         return FALSE
     return numbers.for_each_type(flow, value, lambda it: TRUE if isinstance(it, Float) and not it.numpy else FALSE)
 
 
 _TABLE: list[tuple[Any, Callable[..., Value]]] = [
-    (abs, _abs),
-    (all, _inlined(prelude.every)),
-    (any, _inlined(prelude.some)),
+    (abs, lambda flow, value, /: operators.unary(flow, "Abs", value)),
+    (all, inlined_call(prelude.every)),
+    (any, inlined_call(prelude.some)),
     (bool, lambda flow, value=FALSE, /: comparisons.truth(flow, value)),
-    (divmod, _inlined(prelude.quotient_and_rest)),
+    (divmod, inlined_call(prelude.quotient_and_rest)),
     (enumerate, _enumerate),
     (float, _float),
     (int, _int),
@@ -353,15 +334,14 @@ _TABLE: list[tuple[Any, Callable[..., Value]]] = [
     (min, functools.partial(_min_max, False)),
     (
         pow,
-        lambda flow, base, exp, mod=NONE: expressions.with_each_none(
+        lambda flow, base, exp, mod=NONE: with_each_none(
             flow, [mod], functools.partial(standard.power, flow, base, exp)
         ),
     ),
     (range, _range),
     (reversed, _reversed),
     (round, _round),
-    (sorted, _inlined(prelude.in_order)),
-    (str, lambda flow, value, /: formats.to_text(flow, value)),
+    (sorted, inlined_call(prelude.in_order)),
     (sum, _sum),
     (zip, _zip),
     (copy.copy, _copy),
@@ -369,38 +349,37 @@ _TABLE: list[tuple[Any, Callable[..., Value]]] = [
     (dataclasses.replace, _replace),
     (math.ceil, _rounding("Ceil")),
     (math.copysign, _copysign),
-    (math.cos, _inlined(prelude.cos)),
-    (math.exp, _inlined(prelude.exp)),
+    (math.cos, inlined_call(prelude.cos)),
+    (math.exp, inlined_call(prelude.exp)),
     (math.fabs, lambda flow, value, /: numbers.absolute(flow, numbers.as_float(flow, value))),
     (math.floor, _rounding("Floor")),
-    (math.fmod, _inlined(prelude.fmod)),
+    (math.fmod, inlined_call(prelude.fmod)),
     (math.isfinite, _infinity_test("Lt")),
     (math.isinf, _infinity_test("Eq")),
     (math.isnan, lambda flow, value, /: Bool(flow.op("IsNan", BOOL, numbers.as_float(flow, value).op))),
-    (math.log, _inlined(prelude.log)),
-    (math.log10, _inlined(prelude.log10)),
-    (math.log1p, _inlined(prelude.log1p)),
-    (math.log2, _inlined(prelude.log2)),
-    (math.pow, _inlined(prelude.float_power)),
-    (math.sin, _inlined(prelude.sin)),
-    (math.sqrt, _inlined(prelude.sqrt)),
+    (math.log, inlined_call(prelude.log)),
+    (math.log10, inlined_call(prelude.log10)),
+    (math.log1p, inlined_call(prelude.log1p)),
+    (math.log2, inlined_call(prelude.log2)),
+    (math.pow, inlined_call(prelude.float_power)),
+    (math.sin, inlined_call(prelude.sin)),
+    (math.sqrt, inlined_call(prelude.sqrt)),
     (math.trunc, _rounding("Trunc")),
     (math.gcd, _gcd),
     (math.hypot, _hypot),
-    (math.isqrt, lambda flow, n, /: calls.inline(flow, mathematics.isqrt, [numbers.as_int(flow, n)])),
-    (math.prod, _inlined(mathematics.prod)),
+    (math.isqrt, lambda flow, n, /: flow.inline(mathematics.isqrt, [numbers.as_int(flow, n)])),
+    (math.prod, inlined_call(mathematics.prod)),
     *((getattr(math, it.__name__), _of_floats(it)) for it in mathematics.OF_FLOATS),
+    (key_hash, lambda flow, key, actor=NONE, /: keys.key_hash(flow, key, actor)),
     (prelude.catches, _catches),
     (prelude.polynomial, _polynomial),
-    (prelude.sort, lambda flow, *arguments, **keywords: lists.sort(flow, *arguments, **keywords)),
+    (prelude.sort, lists.sort),
     (prelude.library, _library),
     (prelude.instruction, _instruction),
     (prelude.is_float, _is_float),
     (prelude.call_without_effects, _call_without_effects),
-    (prelude.unwrap, lambda flow, value: expressions.unwrap(flow, value)),
-    (prelude.swap, lambda flow, *arguments: lists.swap(flow, *arguments)),
-    (prelude.byte_count, lambda flow, text: sequences.text_bytes(flow, text)),
-    (prelude.byte_at, lambda flow, text, at: sequences.text_byte(flow, text, at)),
+    (prelude.unwrap, lambda flow, value: unwrap(flow, value)),
+    (prelude.swap, lists.swap),
 ]
 _CALLABLES = [it for it, _ in _TABLE]
 _FUNCTIONS = {id(it): compile_ for it, compile_ in _TABLE}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..._actors.decorators import Model, ReplyTo, SharedTable, Topic, actor_declaration, is_message, tag
 from ..._layouts.composites import KeyedType
@@ -24,14 +24,14 @@ from ..._layouts.types import (
     size,
     within,
 )
-from ..core import integers, numbers, places, sequences
+from ..core import comparisons, integers, numbers, places, sequences, user_classes
+from ..core.flow import Flow
 from ..core.ir import Local, LocalId, MessageId, Operand, PathEnded, ResourceTag, const
-from ..core.values import NONE, Int, Items, Ref, Static, TableRows, Text, Value, integer, kind_name
-from ..syntax import calls, expressions
+from ..core.optionals import unwrap
+from ..core.table import LibraryType, invoke
+from ..core.values import CTX, NONE, Int, Items, Ref, Static, TableRows, Text, Value, integer, kind_name
+from ..syntax import expressions
 from . import keys
-
-if TYPE_CHECKING:
-    from ..core.flow import Flow
 
 _TIMER_BYTES_MAX = 32
 
@@ -55,7 +55,7 @@ def _int_result(flow: Flow, name: str, ty: Layout, *words: Operand | ResourceTag
 
 
 def _message(flow: Flow, value: Value) -> tuple[RecordType, Operand]:
-    value = expressions.unwrap(flow, value)
+    value = unwrap(flow, value)
     if not isinstance(value, Ref) or not isinstance(value.ty, RecordType) or not is_message(value.ty.cls):
         advice = (
             f"write `{value.obj.__name__}(...)`"
@@ -111,7 +111,7 @@ def _tell(flow: Flow, target: Value, key: Value, message: Value, /) -> Value:
 
 def _publish(flow: Flow, topic: Value, message: Value, /) -> Value:
     known = _constant(flow, topic, Topic)
-    if kind_name(message := expressions.unwrap(flow, message)) != known.message.__name__:
+    if kind_name(message := unwrap(flow, message)) != known.message.__name__:
         flow.refuse(
             f"topic `{known.name}` carries {known.message.__name__}, not {kind_name(message)}; publish that, or declare another topic"
         )
@@ -120,11 +120,11 @@ def _publish(flow: Flow, topic: Value, message: Value, /) -> Value:
 
 def _defer_reply(flow: Flow) -> Value:
     key, sender_set = _emit_call(flow, "defer_reply", [], None, U64, U16)
-    return places.new_record(flow, calls.class_layout(flow, ReplyTo), {"key": key, "set": sender_set})
+    return places.new_record(flow, user_classes.class_layout(flow, ReplyTo), {"key": key, "set": sender_set})
 
 
 def _reply_to(flow: Flow, address: Value, message: Value, /) -> Value:
-    if kind_name(address := expressions.unwrap(flow, address)) != "ReplyTo":
+    if kind_name(address := unwrap(flow, address)) != "ReplyTo":
         flow.refuse(f"{kind_name(address)} is no address; pass what `ctx.defer_reply()` has returned")
     words = [
         places.converted(flow, expressions.attribute(flow, address, name), ty)
@@ -158,13 +158,15 @@ def row_type(table: SharedTable[Any]) -> Layout:
     return ty
 
 
-def row_count(flow: Flow, rows: TableRows) -> Int:
+def _row_count(flow: Flow, rows: TableRows) -> Int:
     return replace(
         integers.narrowed(_int_result(flow, "table.len", U64, ResourceTag(rows.table)), 0, I64.hi >> 1), is_wide=False
     )
 
 
-def row(flow: Flow, rows: TableRows, at: Int) -> Value:
+def _row(flow: Flow, rows: TableRows, at: Int) -> Value:
+    if flow.catches(IndexError):
+        sequences.check_index(flow, at, _row_count(flow, rows))
     words: list[Operand | ResourceTag] = [ResourceTag(rows.table), integers.operand(flow, at, U64)]
     return places.value_of(flow, _emit_call(flow, "table.row", words, None, row_type(rows.table))[0], "constant")
 
@@ -227,7 +229,13 @@ _CALLS: dict[str, Callable[..., Value]] = {
 }
 
 
-def call(flow: Flow, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
+def _call(flow: Flow, ctx: Value, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
     if name not in _CALLS:
         flow.refuse(f"Ctx has no method `{name}`; it has {', '.join(_CALLS)}")
-    return calls.invoke(flow, _CALLS[name], f"ctx.{name}", arguments, keywords)
+    return invoke(flow, _CALLS[name], f"ctx.{name}", arguments, keywords)
+
+
+CONTEXT = LibraryType(holds=lambda it: it == CTX, call_method=_call)
+TABLES = LibraryType(
+    holds=lambda it: isinstance(it, TableRows), truth=comparisons.has_elements, length=_row_count, element=_row
+)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from ..._layouts.key_types import ACCEPTED, INTEGER_KINDS, TEXT_BYTES_MAX, KeyType, hash_of, text_hash
 from ..._layouts.types import I64, U32, U64, declaration
-from ..core import integers, numbers
+from ..core import constants, integers, numbers
+from ..core.flow import Flow
+from ..core.optionals import unwrap
 from ..core.values import (
     NONE,
     Bool,
@@ -24,11 +26,7 @@ from ..core.values import (
     text,
 )
 from ..prelude import hashes as inlined
-from ..syntax import calls, expressions
 from .text import formats, strings
-
-if TYPE_CHECKING:
-    from ..core.flow import Flow
 
 # What to write for a key or a column of each type.
 _ADVICE = {
@@ -50,14 +48,14 @@ def declared_by(target: Value) -> KeyType | None:
 
 
 def _simple(flow: Flow, value: Value) -> Value:
-    value = expressions.unwrap(flow, value)
+    value = unwrap(flow, value)
     if isinstance(value, EnumMember) and issubclass(value.ty.cls, int | str):
-        return expressions.member_value(flow, value)
+        return constants.member_value(flow, value)
     return numbers.as_int(flow, value) if isinstance(value, IntOrFloat) else value
 
 
 def _extended(flow: Flow, function: Any, so_far: Items, *arguments: Value) -> Items:
-    return cast(Items, calls.inline(flow, function, [*so_far.parts, *arguments]))
+    return cast(Items, flow.inline(function, [*so_far.parts, *arguments]))
 
 
 def _start() -> Items:
@@ -90,7 +88,7 @@ def _with_part(flow: Flow, so_far: Items, value: Value, part: str | None) -> tup
 
 def _within_limit(flow: Flow, whole: Items, most: int) -> Value:
     if most > TEXT_BYTES_MAX:
-        calls.inline(flow, inlined.check_size, [whole.parts[1], integer(TEXT_BYTES_MAX)])
+        flow.inline(inlined.check_size, [whole.parts[1], integer(TEXT_BYTES_MAX)])
     return whole.parts[0]
 
 
@@ -123,8 +121,8 @@ def _of_text(flow: Flow, key: Text, declared: KeyType | None) -> Value:
             flow.fault("out_of_bounds", ValueError)
     if key.capacity < inlined.HASH_BYTES:
         return named()
-    is_hash = cast(Bool, calls.inline(flow, inlined.spells_hash, [key]))
-    return flow.branch(is_hash, lambda: calls.inline(flow, inlined.spelled_hash, [key]), named)
+    is_hash = cast(Bool, flow.inline(inlined.spells_hash, [key]))
+    return flow.branch(is_hash, lambda: flow.inline(inlined.spelled_hash, [key]), named)
 
 
 def _of_int(flow: Flow, key: Int) -> Value:

@@ -1,59 +1,23 @@
-"""The methods of lists, strings, numbers and constant dicts."""
+"""The methods and operators of lists and tuples."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from ..._layouts.types import I64, U32, U64, USIZE, ListType, describe
+from ..._layouts.types import CAPACITY_MAX, I64, U64, USIZE, ListType, describe
 from .. import prelude
-from ..core import aliases, comparisons, integers, numbers, places, sequences
+from ..core import aliases, integers, numbers, places, sequences, subscripts
+from ..core.flow import Flow
 from ..core.integers import ZERO
 from ..core.ir import Block, Local, LocalId, Stmt, const
-from ..core.values import (
-    FALSE,
-    NONE,
-    Bool,
-    Int,
-    Items,
-    Lazy,
-    Ref,
-    Static,
-    Text,
-    Time,
-    Value,
-    integer,
-    kind_name,
-    map_refs,
-)
-from ..syntax import calls, expressions
-from .arrays import array_functions, ndarrays
-from .containers import container_methods
-from .text import formats, strings
-from .times import datetimes
-
-if TYPE_CHECKING:
-    from ..core.flow import Flow
+from ..core.table import Implementation, LibraryType, call_listed, inlined_call
+from ..core.values import FALSE, NONE, Int, Items, Lazy, Ref, Value, integer, kind_name, map_refs, refs
 
 _LAST = integer(-1)
 
 
-def mutable_list(flow: Flow, value: Value, *, resizes: bool = False) -> Ref:
-    """Returns the value as a reference to a list that may be mutated or, with `resizes`, resized. Refuses any other."""
-    value = expressions.unwrap(flow, value)
-    container_methods.refuse_constant(flow, value)
-    advice = "give the variable a capacity, as in `items: rf.Bounded[list[int], 8] = []`"
-    if isinstance(value, Items) and value.kind != "tuple":
-        flow.refuse(f"this list is a constant, or has no single type; to change a new list, {advice}")
-    if not isinstance(value, Ref) or not isinstance(value.ty, ListType):
-        flow.refuse(f"{kind_name(value)} cannot be changed; use a list in a field")
-    if resizes and value.ty.is_fixed:
-        flow.refuse(f"this list has a fixed length; {advice if value.ty.is_plain else 'declare it with rf.Bounded'}")
-    return value
-
-
 def _before_resize(flow: Flow, value: Value) -> Ref:
-    ref = mutable_list(flow, value, resizes=True)
+    ref = subscripts.mutable_list(flow, value, resizes=True)
     aliases.before_mutation(flow, ref)
     return ref
 
@@ -108,7 +72,7 @@ def _clear(flow: Flow, items: Value, /) -> Value:
 
 
 def swap(flow: Flow, items: Value, a: Int, b: Int) -> Value:
-    ref = mutable_list(flow, items)
+    ref = subscripts.mutable_list(flow, items)
     assert isinstance(ref.ty, ListType)
     aliases.before_mutation(flow, ref)
     _before_shift(flow, ref, ZERO)
@@ -139,97 +103,76 @@ def _extend(flow: Flow, items: Ref, more: Value, /) -> Value:
         flow.dry_run(lambda: found.append(places.place(flow, items)))
         code = flow.dry_run(lambda: sequences.iterate(flow, more, lambda _: None))
         is_observed = bool(flow.catchers) or _uses(code, found[0])
-    return calls.inline(flow, prelude.extend_stepwise if is_observed else prelude.extend, [items, more])
+    return flow.inline(prelude.extend_stepwise if is_observed else prelude.extend, [items, more])
 
 
 def sort(flow: Flow, items: Value, /, *, key: Value = NONE, reverse: Value = FALSE) -> Value:
     """CPython computes all keys before it moves an item. A failed comparison leaves an order that only it knows."""
     if flow.catchers and key != NONE:
-        calls.inline(flow, prelude.compute_keys, [items, key])
+        flow.inline(prelude.compute_keys, [items, key])
     with flow.uncaught():
-        return calls.inline(flow, prelude.sort, [items], {"key": key, "reverse": reverse})
+        return flow.inline(prelude.sort, [items], {"key": key, "reverse": reverse})
 
 
-def _affix(op: str) -> Callable[..., Value]:
-    """Returns the implementation of `startswith` or `endswith`."""
-
-    def test(flow: Flow, text: Text, affix: Value, /) -> Value:
-        found = FALSE
-        for part in affix.parts if isinstance(affix, Items) and affix.kind == "tuple" else [affix]:
-            if not isinstance(part, Text):
-                flow.refuse(f"a string is needed here, not {kind_name(part)}; pass a string, or a tuple of strings")
-            found = comparisons.logical_or(flow, found, Bool(comparisons.text_query(flow, op, text, part)))
-        return found
-
-    return test
-
-
-def _bits(flow: Flow, op: str, value: Int) -> Int:
-    """Applies a bit-counting operation to the integer's magnitude."""
-    size = integers.absolute(flow, Int(value.op, value.lo, value.hi, is_wide=True))
-    return Int(flow.op(op, U32, integers.operand(flow, size, U64)), 0, 64)
-
-
-def _get(flow: Flow, table: Static, key: Value, default: Value = NONE, /) -> Value:
-    return sequences.lookup(flow, key, expressions.dict_entries(flow, table.obj), lambda: default)
-
-
-def _inlined(function: Callable[..., Any]) -> Callable[..., Value]:
-    return lambda flow, *arguments, **keywords: calls.inline(flow, function, list(arguments), keywords)
-
-
-_SEQUENCE = {"index": _inlined(prelude.index), "count": _inlined(prelude.count)}
-_METHODS: dict[str, dict[str, Callable[..., Value]]] = {
-    "list": {
-        "append": _append,
-        "clear": _clear,
-        "copy": lambda flow, items, /: sequences.to_list(flow, items),
-        "extend": _extend,
-        "insert": _insert,
-        "pop": _pop,
-        "remove": _inlined(prelude.remove),
-        "reverse": _inlined(prelude.reverse),
-        "sort": sort,
-        **_SEQUENCE,
-    },
-    "tuple": _SEQUENCE,
-    "str": {
-        "startswith": _affix("StartsWith"),
-        "endswith": _affix("EndsWith"),
-        "format": lambda flow, *arguments, **keywords: formats.filled(flow, *arguments, **keywords),
-    },
-    "int": {
-        "bit_count": lambda flow, value, /: _bits(flow, "CountOnes", value),
-        "bit_length": lambda flow, value, /: integers.binary(
-            flow, "Sub", integer(64), _bits(flow, "LeadingZeros", value)
-        ),
-    },
-    "float": {"is_integer": _inlined(prelude.is_integer)},
-    "dict": {
-        "get": _get,
-        "items": lambda flow, table, /: expressions.lift(flow, tuple(table.obj.items())),
-        "keys": lambda flow, table, /: expressions.lift(flow, tuple(table.obj)),
-        "values": lambda flow, table, /: expressions.lift(flow, tuple(table.obj.values())),
-    },
+_SEQUENCE = {"index": inlined_call(prelude.index), "count": inlined_call(prelude.count)}
+METHODS: dict[str, Implementation] = {
+    "append": _append,
+    "clear": _clear,
+    "copy": lambda flow, items, /: sequences.to_list(flow, items),
+    "extend": _extend,
+    "insert": _insert,
+    "pop": _pop,
+    "remove": inlined_call(prelude.remove),
+    "reverse": inlined_call(prelude.reverse),
+    "sort": sort,
+    **_SEQUENCE,
 }
 
 
-def of_lists(name: str) -> Callable[..., Value]:
-    return _METHODS["list"][name]
+def _call(flow: Flow, subject: Value, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
+    if name in ("extend", "remove", "reverse", "sort") and kind_name(subject) == "list":
+        subscripts.mutable_list(flow, subject, resizes=name in ("extend", "remove"))
+    return call_listed(flow, subject, name, arguments, keywords)
 
 
-def call(flow: Flow, subject: Value, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
-    kind = kind_name(subject := expressions.unwrap(flow, subject))
-    if container_methods.has_methods(subject, name):
-        return container_methods.call(flow, subject, name, arguments, keywords)
-    known = datetimes.METHODS.get(kind, {}) if isinstance(subject, Time) else _METHODS.get(kind, {})
-    known = known | strings.METHODS if isinstance(subject, Text) else known
-    known = array_functions.METHODS if ndarrays.is_array(subject) else known
-    if name not in known:
-        advice = (
-            f"it can call {', '.join(sorted(known))}" if known else "write a loop, or compute a constant in the module"
-        )
-        flow.refuse(f"a handler cannot call `{name}` on {kind}; {advice}")
-    if name in ("extend", "remove", "reverse", "sort") and kind == "list":
-        mutable_list(flow, subject, resizes=name in ("extend", "remove"))
-    return calls.invoke(flow, known[name], name, [subject, *arguments], keywords)
+def _binary(flow: Flow, name: str, a: Value, b: Value) -> Value | None:
+    match name, a, b:
+        case "Add", Items(), Items() if kind_name(a) == kind_name(b):
+            return Items(a.parts + b.parts, "tuple" if a.kind == "tuple" else "list")
+        case "Add", _, _ if kind_name(a) == kind_name(b) == "list":
+            return sequences.concatenated(flow, a, b)
+        case ("Mult", Items() as items, Int(known=int(count))) | ("Mult", Int(known=int(count)), Items() as items) if (
+            count <= CAPACITY_MAX
+        ):
+            flow.spend(len(items.parts) * max(count, 0) // 4)
+            # The result holds each inner list or record several times, so no copy of a record may be elided.
+            for ref in refs(items):
+                ref.root.initializer = None
+            return Items(tuple(map(places.frozen, items.parts)) * count, "tuple" if items.kind == "tuple" else "list")
+    return None
+
+
+def _binary_advice(name: str, a: Value, b: Value) -> str | None:
+    has_list = "list" in (kind_name(a), kind_name(b))
+    return "add two lists, or repeat one a constant number of times" if has_list else None
+
+
+def _in_place(flow: Flow, name: str, items: Value, more: Value) -> bool:
+    if kind_name(items) != "list":
+        return False
+    # With an array, NumPy's own operator would take over.
+    if name != "Add" or flow.type_of(more).is_elementwise:
+        flow.refuse("a list supports only `+=`, and not with an array; write a loop")
+    flow.inline(prelude.extend, [subscripts.mutable_list(flow, items, resizes=True), more])
+    return True
+
+
+LISTS = LibraryType(
+    holds=lambda it: kind_name(it) in ("list", "tuple"),
+    methods=lambda it: METHODS if kind_name(it) == "list" else _SEQUENCE,
+    call_method=_call,
+    in_place=_in_place,
+    binary=_binary,
+    binary_advice=_binary_advice,
+    iterating_methods=("extend", "sort"),
+)

@@ -12,24 +12,17 @@ import statistics
 from collections.abc import Callable
 from dataclasses import replace
 from types import BuiltinFunctionType, FunctionType
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
-from ..._layouts.types import F64, I64, I128, ListType
-from ..core import integers, numbers, sequences
+from ..._layouts.types import F64, I64, I128
+from ..core import integers, numbers, operators, sequences
+from ..core.flow import Flow
 from ..core.ir import arith
-from ..core.values import NONE, Bool, Float, Int, Items, Lazy, Ref, Value, boolean, kind_name, numpy_type, with_numpy
+from ..core.optionals import unwrap
+from ..core.table import Implementation, LibraryType, inlined_call
+from ..core.values import NONE, Bool, Float, Int, Items, Value, boolean, kind_name, numpy_type, plain, with_numpy
 from ..prelude import algorithms as inlined
 from ..prelude import descriptive
-from ..syntax import calls, expressions
-from . import lists
-from .arrays import numpy_values
-
-if TYPE_CHECKING:
-    from ..core.flow import Flow
-
-
-def _inlined(function: Callable[..., Any]) -> Callable[..., Value]:
-    return lambda flow, /, *arguments, **keywords: calls.inline(flow, function, list(arguments), keywords)
 
 
 def _exact(function: Callable[..., Any], *, keeps_type: bool = True) -> Callable[..., Value]:
@@ -40,7 +33,7 @@ def _exact(function: Callable[..., Any], *, keeps_type: bool = True) -> Callable
 
         def note(item: Value) -> Value:
             found.append(number := numbers.number(flow, item))
-            return numpy_values.plain((numbers.exact_float if keeps_type else numbers.as_float)(flow, number))
+            return plain((numbers.exact_float if keeps_type else numbers.as_float)(flow, number))
 
         floats = sequences.collect(flow, lambda add: sequences.iterate(flow, data, lambda it: add(note(it))))
         are_ints = all(isinstance(it, Int) and not it.numpy for it in found)
@@ -51,29 +44,29 @@ def _exact(function: Callable[..., Any], *, keeps_type: bool = True) -> Callable
             flow.refuse(
                 "the result would have the type of these numbers, which is unknown; write `float(...)` around each"
             )
-        result = calls.inline(flow, function, [floats, boolean(are_ints)])
+        result = flow.inline(function, [floats, boolean(are_ints)])
         return with_numpy(result, F64) if keeps_type and any(map(numpy_type, found)) else result
 
     return statistic
 
 
 def _hash(flow: Flow, value: Value, /) -> Value:
-    if not isinstance(value := expressions.unwrap(flow, value), Int | Bool):
+    if not isinstance(value := unwrap(flow, value), Int | Bool):
         flow.refuse(
             f"a handler hashes only ints, not {kind_name(value)}; write your own, as in `(h * 31 + ord(c)) & MASK`"
         )
     number = replace(numbers.as_int(flow, value), is_wide=True, numpy=None)
-    return replace(numbers.as_int(flow, calls.inline(flow, inlined.hashed, [number])), is_wide=False)
+    return replace(numbers.as_int(flow, flow.inline(inlined.hashed, [number])), is_wide=False)
 
 
 def power(flow: Flow, base: Value, exp: Value, mod: Value = NONE) -> Value:
     if mod == NONE:
-        return expressions.binary(flow, "Pow", base, exp)
+        return operators.binary(flow, "Pow", base, exp)
     operands: list[Value] = [numbers.as_index(flow, it) for it in (base, exp, mod)]
     if any(map(numpy_type, operands)):
         flow.refuse("NumPy's integers take no modulus; write `int(...)` around them")
     integers.checked_operand(flow, cast(Int, operands[2]), I64)
-    return calls.inline(flow, inlined.power_modulo, operands)
+    return flow.inline(inlined.power_modulo, operands)
 
 
 def _product_modulo(flow: Flow, a: Int, b: Int, modulus: Int) -> Value:
@@ -86,28 +79,6 @@ def _tuple(flow: Flow, items: Value = Items(()), /) -> Value:  # noqa: B008
     return Items(tuple(sequences.spread(flow, items)))
 
 
-def delete_slice(flow: Flow, items: Value, bounds: Lazy) -> None:
-    ref = _sliceable(flow, lists.mutable_list(flow, items, resizes=True))
-    indices = sequences.slice_indices(flow, sequences.length(flow, ref), bounds)
-    calls.inline(flow, inlined.delete_slice, [ref, indices, boolean(cast(Int, indices.parts[2]).lo > 0)])
-
-
-def assign_slice(flow: Flow, items: Ref, bounds: Lazy, value: Value) -> None:
-    key = flow.pin(sequences.to_list(flow, expressions.unwrap(flow, value, TypeError)))
-    indices = sequences.slice_indices(flow, sequences.length(flow, _sliceable(flow, items)), bounds)
-    start, _, step, _ = indices.parts
-    if step == integers.ONE and not cast(ListType, items.ty).is_fixed:
-        calls.inline(flow, inlined.replace_slice, [items, indices, start, flow.unpin(key)])
-    else:
-        calls.inline(flow, inlined.overwrite_slice, [items, indices, boolean(step != integers.ONE), flow.unpin(key)])
-
-
-def _sliceable(flow: Flow, items: Ref) -> Ref:
-    if kind_name(items) != "list":
-        flow.refuse(f"a slice of this {kind_name(items)} cannot be changed so; use a list")
-    return items
-
-
 _MODULES = (
     (bisect, inlined.BISECT),
     (heapq, inlined.HEAPQ),
@@ -116,29 +87,31 @@ _MODULES = (
 )
 _OPERATORS = {operator.add: "Add", operator.sub: "Sub", operator.mul: "Mult", operator.truediv: "Div"}
 _FUNCTIONS: dict[Any, Callable[..., Value]] = {
-    **{getattr(module, it.__name__): _inlined(it) for module, functions in _MODULES for it in functions},
+    **{getattr(module, it.__name__): inlined_call(it) for module, functions in _MODULES for it in functions},
     **{
         getattr(statistics, it.__name__): _exact(it, keeps_type=it is not descriptive.fmean)
         for it in descriptive.EXACT_STATISTICS
     },
     **{
-        it: functools.partial(lambda op, flow, a, b, /: expressions.binary(flow, op, a, b), op)
+        it: functools.partial(lambda op, flow, a, b, /: operators.binary(flow, op, a, b), op)
         for it, op in _OPERATORS.items()
     },
-    filter: _inlined(inlined.filtered),
-    functools.reduce: _inlined(inlined.reduce),
+    filter: inlined_call(inlined.filtered),
+    functools.reduce: inlined_call(inlined.reduce),
     hash: _hash,
     inlined.product_modulo: _product_modulo,
-    itertools.chain.from_iterable: _inlined(inlined.from_iterable),
-    map: _inlined(inlined.mapped),
+    itertools.chain.from_iterable: inlined_call(inlined.from_iterable),
+    map: inlined_call(inlined.mapped),
     math.fsum: _exact(descriptive.fsum, keeps_type=False),
     tuple: _tuple,
 }
 
 
-def find(it: object) -> Callable[..., Value] | None:
-    """Returns the function that compiles a call of this function or class, or None. Each takes iterators."""
+def _find(it: object) -> Implementation | None:
     return _FUNCTIONS.get(it) if isinstance(it, type | FunctionType | BuiltinFunctionType) else None
+
+
+MODULES = LibraryType(function=_find, functions_iterate=True)
 
 
 def names(module: str) -> list[str]:

@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import inspect
 from datetime import timedelta
-from typing import TYPE_CHECKING
 
 from ..._actors import rolling
 from ..._errors import InvalidError
 from ..._layouts.types import BOOL, F64, U64, Layout, SummaryType, library, record_type
-from ..core import aliases, integers, numbers, places
+from ..core import aliases, constants, integers, numbers, places
+from ..core.flow import Flow
 from ..core.ir import LibraryFunction, Local, LocalId, Operand
+from ..core.optionals import unwrap
 from ..core.program import summary_function
-from ..core.values import NONE, Int, Ref, Text, Time, Value, integer
-from ..syntax import expressions
+from ..core.table import LibraryType
+from ..core.values import NONE, Int, Ref, Text, Value, integer
 from .text import strings
-
-if TYPE_CHECKING:
-    from ..core.flow import Flow
+from .times.datetimes import Time
 
 _TYPES: dict[str, Layout] = {"int": U64, "float": F64, "bool": BOOL}
 
@@ -27,7 +26,7 @@ def _argument(flow: Flow, value: Value, annotation: str) -> Operand:
         return places.converted(flow, strings.hashed(flow, value), U64)
     ty = _TYPES[annotation]
     # Unlike a field, a summary rounds a large int in CPython too.
-    value = expressions.unwrap(flow, value)
+    value = unwrap(flow, value)
     return places.converted(
         flow, numbers.as_float(flow, value) if ty == F64 and numbers.is_number(value) else value, ty
     )
@@ -71,7 +70,7 @@ def _window(flow: Flow, ty: SummaryType, name: str, at: Value, span: Value, lag:
     return [at_ms, span_ms, lag_ms]
 
 
-def call(flow: Flow, subject: Ref, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
+def _call(flow: Flow, subject: Ref, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
     ty = subject.ty
     assert isinstance(ty, SummaryType)
     if name.startswith("_") or not hasattr(ty.cls, name):
@@ -83,7 +82,7 @@ def call(flow: Flow, subject: Ref, name: str, arguments: list[Value], keywords: 
     except TypeError as error:
         flow.refuse(f"{name}(): {error}; it takes ({', '.join(list(signature.parameters)[1:])})")
     parameters = list(signature.parameters.values())[1:]
-    values = [given.get(it.name) or expressions.lift(flow, it.default) for it in parameters]
+    values = [given.get(it.name) or constants.lift(flow, it.default) for it in parameters]
     if "span" in signature.parameters:
         operands = [_argument(flow, it, "int") for it in _window(flow, ty, name, *values)]
     else:
@@ -98,3 +97,6 @@ def call(flow: Flow, subject: Ref, name: str, arguments: list[Value], keywords: 
     flow.emit({"Check": place})
     flow.emit({"Call": {"function": LibraryFunction(name, ty), "args": args, "to": result and LocalId(result)}})
     return places.value_of(flow, result) if result else NONE
+
+
+SUMMARIES = LibraryType(holds=lambda it: isinstance(it, Ref) and isinstance(it.ty, SummaryType), call_method=_call)

@@ -1,7 +1,7 @@
-"""Builtins written in the Python subset of handlers.
+"""The prelude: builtins and operators that are written in the Python subset of handlers.
 
 They are inlined and never run, and their faults get the caller's line. A function whose body is only a docstring is an
-intrinsic, which `builtin.py` compiles.
+intrinsic, which `library` compiles.
 """
 
 import math

@@ -1,4 +1,4 @@
-"""`bisect`, `heapq`, `itertools` and their relatives among the builtins, in the Python subset, as in `prelude.py`."""
+"""`bisect`, `heapq`, `itertools` and their relatives among the builtins, in the Python subset, as in `prelude`."""
 
 import math
 from typing import Any

@@ -1,4 +1,4 @@
-"""`statistics` and `math.fsum`, in the Python subset of handlers, as in `prelude.py`.
+"""`statistics` and `math.fsum`, in the Python subset of handlers, as in `prelude`.
 
 CPython computes with fractions, and rounds once. Here an exact number is an *expansion*: a list of floats that do not
 overlap, from the smallest to the largest, whose sum it is (Shewchuk, 1997). `are_ints` says that the floats stand for ints.

@@ -1,4 +1,4 @@
-"""The hashes of keys, in the Python subset of handlers, as in `prelude.py`.
+"""The hashes of keys, in the Python subset of handlers, as in `prelude`.
 
 No text is built. Each function takes the hash of a key's text so far and its number of bytes, and returns both after one more part.
 """

@@ -12,40 +12,26 @@ import inspect
 from collections.abc import Callable
 from functools import lru_cache
 from types import FunctionType, MethodType, ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..._layouts import hints, sources
 from ..._layouts.checks import checked, default_of
-from ..._layouts.types import RecordType, SummaryType, declaration, encode, record_type
-from ..core import defaults, places, sequences, shared_lists
-from ..core.frames import Frame, Position, refusal
+from ..._layouts.types import RecordType, declaration, encode
+from ..core import constants, defaults, places, sequences, shared_lists, user_classes
+from ..core.flow import Flow, Label
+from ..core.frames import Consumer, Frame, Position, refusal
 from ..core.ir import Const
 from ..core.liveness import Liveness, assigned
-from ..core.values import CTX, EnumMember, Items, Lazy, Ref, Static, Value, is_plain_enum, kind_name
-from ..library import builtin, context, lists, summaries
-from ..library.containers import builders, container_methods
+from ..core.optionals import unwrap
+from ..core.table import call_listed
+from ..core.values import EnumMember, Items, Lazy, Ref, Static, Value, is_plain_enum, kind_name
 from . import alarms, expressions, generators, objects, output, statements
-
-if TYPE_CHECKING:
-    from ..core.flow import Flow, Label
 
 _DEPTH_MAX = 32
 # A recursion is inlined down to this depth of calls, and faults beyond it.
 _RECURSION_MAX = 24
 # A package holds the source of its functions, and has at most this size.
 _SOURCE_BYTES_MAX = 512 << 10
-# Special methods that a class may define, because handlers call them as CPython does, or cannot observe them.
-_HARMLESS = {
-    "__call__",
-    "__getitem__",
-    "__len__",
-    "__repr__",
-    "__str__",
-    "__hash__",
-    "__format__",
-    "__annotate__",
-    "__annotate_func__",
-}
 _NO_KEYWORDS = Static({})
 _liveness = lru_cache(maxsize=1024)(Liveness)
 
@@ -55,17 +41,16 @@ def call(flow: Flow, node: ast.Call) -> Value:
         return objects.call_inherited(flow, node)
     name = flow.frame.mangled(node.func.attr) if isinstance(node.func, ast.Attribute) else None
     subject = expressions.evaluate(flow, node.func.value if isinstance(node.func, ast.Attribute) else node.func)
-    subject = expressions.attribute_owner(flow, subject, name) if name else expressions.unwrap(flow, subject, TypeError)
+    subject = expressions.attribute_owner(flow, subject, name) if name else unwrap(flow, subject, TypeError)
     is_namespace = isinstance(subject, Static) and isinstance(subject.obj, ModuleType | type)
     if name and (is_namespace or objects.is_data(subject, name)):
         subject, name = expressions.attribute(flow, subject, name), None
     if silent := output.call(flow, subject, name, node):
         return silent
-    iterates = (
-        name in ("extend", "sort", *container_methods.ITERATING)
-        if name
-        else isinstance(subject, Static) and builtin.takes_iterable(subject.obj)
-    )
+    if name:
+        iterates = any(name in row.iterating_methods for row in flow.library.types)
+    else:
+        iterates = isinstance(subject, Static) and flow.library.takes_iterators(flow, subject.obj)
     key = flow.pin(subject)
     arguments, keywords = evaluate_arguments(
         flow, node, expressions.iterable if iterates or flow.frame.is_prelude else expressions.evaluate
@@ -85,17 +70,14 @@ def evaluate_arguments(
 
 
 def _method(flow: Flow, subject: Value, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
-    if subject == CTX:
-        return context.call(flow, name, arguments, keywords)
-    if isinstance(subject, Ref) and isinstance(subject.ty, SummaryType):
-        return summaries.call(flow, subject, name, arguments, keywords)
-    if not (cls := objects.class_of(subject)):
-        return lists.call(flow, subject, name, arguments, keywords)
+    if not (cls := user_classes.class_of(subject)):
+        own = flow.type_of(subject).call_method(flow, subject, name, arguments, keywords)
+        return own or call_listed(flow, subject, name, arguments, keywords)
     found = inspect.getattr_static(cls, name, None)
     if isinstance(found, FunctionType) and not isinstance(subject, Static):
         return inline(flow, found, [subject, *arguments], keywords)
     if isinstance(subject, EnumMember) and found is not None and not is_plain_enum(subject) and name not in vars(cls):
-        return lists.call(flow, expressions.member_value(flow, subject), name, arguments, keywords)
+        return call_listed(flow, constants.member_value(flow, subject), name, arguments, keywords)
     return objects.call_method(flow, found, subject, cls, arguments, keywords) or flow.refuse(
         f"{cls.__name__} has no method `{name}`; define it in the class, with `def`"
     )
@@ -108,47 +90,31 @@ def apply(flow: Flow, callee: Value, arguments: list[Value], keywords: dict[str,
     if isinstance(callee, Lazy) and callee.kind == "function":
         return _nested(flow, callee, arguments, keywords)
     if isinstance(callee, Lazy) and callee.kind == "method":
-        return lists.call(flow, callee.parts[0], callee.code, arguments, keywords)
-    if (cls := objects.class_of(callee)) and any("__call__" in vars(base) for base in cls.__mro__):
+        return _method(flow, callee.parts[0], callee.code, arguments, keywords)
+    if (cls := user_classes.class_of(callee)) and any("__call__" in vars(base) for base in cls.__mro__):
         return _method(flow, callee, "__call__", arguments, keywords)
     if not isinstance(callee, Static):
         flow.refuse(f"{kind_name(callee)} cannot be called; call a function, or a record that defines `__call__`")
     it = callee.obj
-    if known := builtin.find(it):
-        arguments = builders.in_any_order(flow, it, builtin.converted_arguments(flow, it, arguments), keywords)
-        return invoke(flow, known, getattr(it, "__name__", ""), arguments, keywords)
+    if result := flow.library.call(flow, it, arguments, keywords):
+        return result
     if declaration(it):
-        return _construct(flow, class_layout(flow, it), arguments, keywords)
+        return _construct(flow, user_classes.class_layout(flow, it), arguments, keywords)
     if (
         isinstance(it, type)
         and issubclass(it, enum.Enum)
         and len(arguments) == 1
         and it._missing_.__func__ is enum.Enum._missing_.__func__  # type: ignore[attr-defined]
     ):
-        cases = [(expressions.lift(flow, member.value), expressions.lift(flow, member)) for member in it]
+        cases = [(constants.lift(flow, member.value), constants.lift(flow, member)) for member in it]
         if isinstance(arguments[0], EnumMember) and arguments[0].ty.cls is it:
             return arguments[0]
         return sequences.lookup(flow, arguments[0], cases, lambda: flow.fault("out_of_bounds", ValueError))
     function = it.__func__ if isinstance(it, MethodType) else it
-    if not isinstance(function, FunctionType) or objects.is_library(function):
-        flow.refuse(builtin.refusal_cause(it))
-    bound = [] if function is it else [expressions.lift(flow, it.__self__)]
+    if not isinstance(function, FunctionType) or user_classes.is_library(function):
+        flow.refuse(flow.library.refusal_cause(it))
+    bound = [] if function is it else [constants.lift(flow, it.__self__)]
     return inline(flow, function, [*bound, *arguments], keywords)
-
-
-def invoke(
-    flow: Flow, compile_: Callable[..., Value], name: str, arguments: list[Value], keywords: dict[str, Value]
-) -> Value:
-    """Calls `compile_`, the compiler's implementation of a builtin, and refuses arguments that do not fit.
-
-    The parameters of `compile_` after `flow` are those of the builtin.
-    """
-    try:
-        inspect.signature(compile_).bind(flow, *arguments, **keywords)
-    except TypeError as error:
-        takes = ", ".join(list(inspect.signature(compile_).parameters)[1:])
-        flow.refuse(f"{name}() in a handler: {error}; it takes ({takes})")
-    return compile_(flow, *arguments, **keywords)
 
 
 def _bind(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str, Value]) -> inspect.BoundArguments:
@@ -176,7 +142,7 @@ def _bound(
     return bound
 
 
-def inline(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str, Value] | None = None) -> Value:
+def inline(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str, Value]) -> Value:
     """Compiles a function's body in place of its call, and returns the join of the values that it returns."""
     is_prelude = str(function.__globals__.get("__package__")).startswith("ringfleet._compiler.")
     is_active = any(frame.function.__code__ is function.__code__ for frame in flow.frames)
@@ -190,11 +156,11 @@ def inline(flow: Flow, function: Any, arguments: list[Value], keywords: dict[str
         _check_size(flow, source, node)
         subject = arguments[0] if arguments else None
         node = alarms.bounded(node, getattr(subject.ty, "cls", None) if isinstance(subject, Ref) else None)
-    bound = _bind(flow, function, arguments, keywords or {})
+    bound = _bind(flow, function, arguments, keywords)
     if not inspect.isgeneratorfunction(function):
         return _body(flow, function, source, node, bound, is_prelude, None)
 
-    def start(values: tuple[Value, ...], consumer: generators.Consumer) -> None:
+    def start(values: tuple[Value, ...], consumer: Consumer) -> None:
         bound.arguments.update(zip(list(bound.arguments), values, strict=True))
         _body(flow, function, source, node, bound, is_prelude, None, consumer)
 
@@ -244,7 +210,7 @@ def _body(
     bound: inspect.BoundArguments,
     is_prelude: bool,
     parent: Frame | None,
-    consumer: generators.Consumer | None = None,
+    consumer: Consumer | None = None,
 ) -> Value:
     liveness = _liveness(node)
 
@@ -253,7 +219,7 @@ def _body(
         frame.consumer = consumer
         with flow.inside(frame):
             for name, parameter in bound.signature.parameters.items():
-                value = bound.arguments[name] if name in bound.arguments else expressions.lift(flow, parameter.default)
+                value = bound.arguments[name] if name in bound.arguments else constants.lift(flow, parameter.default)
                 flow.variables[frame.serial, name] = value
             for name in bound.signature.parameters:
                 held = statements.materialized(flow, flow.variables[frame.serial, name])
@@ -282,38 +248,9 @@ def _lambda(flow: Flow, callee: Lazy, arguments: list[Value], keywords: dict[str
         flow.refuse("a lambda has plain parameters; write `lambda item: ...`")
     _check_depth(flow, False)
     given = _bind_nested(flow, "lambda", callee, arguments, keywords).arguments
-    with sequences.scope(flow, parent, node, set(names)) as frame, flow.inside(frame):
+    with generators.scope(flow, parent, node, set(names)) as frame, flow.inside(frame):
         flow.variables.update({(frame.serial, name): statements.materialized(flow, it) for name, it in given.items()})
         return expressions.evaluate(flow, node.body)
-
-
-def special_method(cls: type) -> FunctionType | None:
-    """Returns a user's special method, such as `__eq__`, that CPython would call and compiled code would not."""
-    for name, it in (member for base in cls.__mro__ for member in vars(base).items()):
-        if (
-            not isinstance(it, FunctionType)
-            or not name.startswith("__")
-            or not name.endswith("__")
-            or name in _HARMLESS
-        ):
-            continue
-        package = str(it.__globals__.get("__name__")).partition(".")[0]
-        # The methods that `dataclass` generates have no file.
-        if it.__code__.co_filename != "<string>" and package not in (
-            "ringfleet",
-            "dataclasses",
-            "typing",
-            "abc",
-            "enum",
-        ):
-            return it
-    return None
-
-
-def class_layout(flow: Flow, cls: type) -> RecordType:
-    """Returns the type of a record class, and notes the class for the checks in `package.py`."""
-    flow.facts.classes[cls] = None
-    return record_type(cls)
 
 
 def _construct(flow: Flow, ty: RecordType, arguments: list[Value], keywords: dict[str, Value]) -> Ref:

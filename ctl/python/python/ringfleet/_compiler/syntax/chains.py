@@ -9,14 +9,12 @@ from __future__ import annotations
 import ast
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from ..core import comparisons
+from ..core.flow import Flow, Label
 from ..core.values import NONE, Bool, Maybe, Value, as_bool, boolean
 from . import expressions, statements
-
-if TYPE_CHECKING:
-    from ..core.flow import Flow, Label
 
 _NESTING_MAX = 128
 _Link = TypeVar("_Link", ast.If, ast.IfExp)

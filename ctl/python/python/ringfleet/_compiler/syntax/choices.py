@@ -7,17 +7,13 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
-from ..._layouts.composites import KeyedType
 from ..._layouts.containers import fits
 from ..._layouts.types import ListType, RecordType
 from ..core import packing, places
+from ..core.flow import Flow
 from ..core.values import UNBOUND, Fresh, Items, Maybe, Ref, Value
 from . import expressions, statements
-
-if TYPE_CHECKING:
-    from ..core.flow import Flow
 
 # Each doubles the code after it.
 _SPLITS_MAX = 2
@@ -44,7 +40,7 @@ def _first_value(flow: Flow, node: ast.expr, like: Ref) -> Value:
     is_list = value == Items((), "list") and type(ty) is ListType and not ty.is_fixed
     is_container = isinstance(value, Fresh) and not value.obj and fits(ty, value.obj)
     is_empty = is_list or is_container
-    return places.new_list(flow, value, ty) if is_empty and isinstance(ty, ListType | KeyedType) else value
+    return places.new_list(flow, value, ty) if is_empty and packing.is_collection(ty) else value
 
 
 def _choice(flow: Flow, stmt: ast.stmt) -> tuple[ast.expr, ast.expr, list[Callable[[], Value]]] | None:

@@ -10,51 +10,17 @@ from __future__ import annotations
 import ast
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from types import FunctionType
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
-from ..._layouts.sources import Source
 from .. import prelude
 from ..core import comparisons, integers, numbers
-from ..core.ir import Fault
-from ..core.values import FALSE, NONE, UNBOUND, Int, Items, Static, Value, integer, kind_name
+from ..core.catchers import Catcher, Caught, Raised
+from ..core.flow import Flow, Label
+from ..core.values import FALSE, NONE, UNBOUND, Items, Static, Value, integer, kind_name
 from . import expressions, output, statements
 
-if TYPE_CHECKING:
-    from ..core.flow import Flow, Label
-
 _JUMPS = ("on_return", "on_break", "on_continue")
-
-
-@dataclass(frozen=True)
-class Raised:
-    """An error of the class `error`. If nothing catches it, it is this fault, or else `user:0`, at this site."""
-
-    error: type[BaseException]
-    fault: Fault | None
-    site: tuple[Source, int]
-
-
-@dataclass
-class Catcher:
-    """An enclosing `try`. An error of these classes jumps to `label`, with its number in `raised` as the result.
-
-    `depth` counts the frames around it.
-    """
-
-    classes: tuple[type[BaseException], ...]
-    label: Label
-    depth: int
-    raised: dict[Raised, int] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, eq=False)
-class Caught:
-    """The exception of an `except` clause: one of `candidates`, as `number` says at run time."""
-
-    number: Int
-    candidates: dict[Raised, int]
 
 
 def _classes(flow: Flow, node: ast.expr | None) -> tuple[type[BaseException], ...]:

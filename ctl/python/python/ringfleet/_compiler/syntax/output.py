@@ -14,15 +14,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import date, datetime
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..._layouts.types import BOOL
-from ..core import numbers, sequences
+from ..core import constants, numbers
+from ..core.flow import ClassFacts, Flow
 from ..core.values import NONE, Bool, Float, Int, IntOrFloat, Items, Maybe, Static, Text, Value, refs, text
-from . import expressions
-
-if TYPE_CHECKING:
-    from ..core.flow import ClassFacts, Flow
+from . import expressions, generators
 
 _LEVELS = ("debug", "info", "warning", "warn", "error", "exception", "critical", "fatal", "log")
 _WRITERS = (
@@ -111,7 +109,7 @@ def discard(flow: Flow, node: ast.expr) -> Value:
     with flow.at(node):
         match node:
             case ast.Constant():
-                return _TEXT if isinstance(node.value, str) else expressions.lift(flow, node.value)
+                return _TEXT if isinstance(node.value, str) else constants.lift(flow, node.value)
             case ast.Attribute() if node.attr.startswith("__") and node.attr.endswith("__"):
                 return _UNKNOWN if may_be_mutable(discard(flow, node.value)) else _PLAIN
             case ast.IfExp():
@@ -234,7 +232,7 @@ def _consume(flow: Flow, node: ast.expr) -> None:
     if not isinstance(node, ast.GeneratorExp | ast.ListComp):
         discard(flow, node)
         return
-    sequences.generate(flow, sequences.generator(flow, node), lambda _: None, _nothing)
+    generators.generate(flow, generators.generator(flow, node), lambda _: None, _nothing)
 
 
 def warn(facts: ClassFacts) -> None:

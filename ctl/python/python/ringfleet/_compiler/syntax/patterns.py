@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import ast
-from typing import TYPE_CHECKING
 
 from ..._layouts.types import RecordType, declaration
-from ..core import comparisons, integers, sequences
+from ..core import comparisons, constants, integers, sequences
+from ..core.flow import Flow, Label
 from ..core.liveness import assigned
 from ..core.values import FALSE, NONE, Bool, Items, Maybe, Ref, Static, Value, integer, kind_name
 from . import expressions, statements
-
-if TYPE_CHECKING:
-    from ..core.flow import Flow, Label
 
 
 def match(flow: Flow, stmt: ast.Match, end: Label) -> Value:
@@ -44,7 +41,7 @@ def _bindings(flow: Flow, pattern: ast.pattern, value: Value, failed: Label) -> 
                 _require(flow, comparisons.equal(flow, value, expressions.evaluate(flow, pattern.value)), failed)
                 return []
             case ast.MatchSingleton():
-                _require(flow, comparisons.identical(flow, value, expressions.lift(flow, pattern.value)), failed)
+                _require(flow, comparisons.identical(flow, value, constants.lift(flow, pattern.value)), failed)
                 return []
             case ast.MatchAs():
                 inner = _bindings(flow, pattern.pattern, value, failed) if pattern.pattern else []

@@ -6,20 +6,14 @@ import ast
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import cast
 
-from ..._layouts.composites import KeyedType
-from ..._layouts.types import FieldError, Layout, ListType, RecordType, layout_of
-from .. import prelude
-from ..core import integers, places, sequences
-from ..core.values import DEAD, NONE, Fresh, Int, Items, Lazy, Maybe, Ref, Static, Value, integer, kind_name, refs
-from ..library import lists, standard
-from ..library.arrays import ndarrays
-from ..library.containers import builders, container_methods, keyed
+from ..._layouts.types import Composite, FieldError, Layout, ListType, RecordType, layout_of
+from ..core import constants, integers, operators, packing, places, sequences, subscripts
+from ..core.flow import Flow, Label
+from ..core.optionals import unwrap
+from ..core.values import DEAD, NONE, Fresh, Int, Items, Lazy, Ref, Static, Value, integer, kind_name, refs
 from . import calls, chains, choices, exceptions, expressions, generators, objects, patterns
-
-if TYPE_CHECKING:
-    from ..core.flow import Flow, Label
 
 _GLOBAL = "an actor keeps nothing outside its state; declare a field"
 _UNSUPPORTED: dict[type, str] = {
@@ -101,14 +95,7 @@ def _statement(flow: Flow, stmt: ast.stmt) -> None:
         case ast.Raise():
             exceptions.raise_(flow, stmt)
         case ast.Delete(targets=[ast.Subscript() as target]):
-            items, index = expressions.evaluate_all(flow, [target.value, target.slice])
-            items = expressions.unwrap(flow, items, TypeError)
-            if isinstance(index, Lazy) and index.kind == "slice":
-                standard.delete_slice(flow, items, index)
-            elif builders.kind(items):
-                container_methods.delete(flow, items, index)
-            else:
-                lists.call(flow, items, "pop", [index], {})
+            subscripts.delete(flow, *expressions.evaluate_all(flow, [target.value, target.slice]))
         case ast.Delete():
             flow.refuse("`del` removes only an element or a slice; use `pop` or `clear`")
         case _:
@@ -123,7 +110,7 @@ def _import(flow: Flow, stmt: ast.Import | ast.ImportFrom) -> None:
     except ImportError as error:
         flow.refuse(f"{error}; install it where you deploy, or remove the import")
     for name, it in found.items():
-        flow.variables[flow.frame.serial, name] = expressions.lift(flow, it)
+        flow.variables[flow.frame.serial, name] = constants.lift(flow, it)
 
 
 def _define(flow: Flow, stmt: ast.FunctionDef) -> None:
@@ -171,7 +158,7 @@ def materialized(flow: Flow, value: Value) -> Value:
     A list display gets memory, a new record's copy can no longer be elided, and a literal must fit 64 bits.
     """
     if isinstance(value, Fresh):
-        return builders.held(flow, value)
+        return flow.type_of(value).held(flow, value) or value
     if isinstance(value, Items) and value.kind == "list":
         element = places.element_type(value.parts)
         value = (
@@ -207,19 +194,18 @@ def _annotated(flow: Flow, annotation: ast.expr, node: ast.expr) -> Value:
         with suppress(FieldError):
             room = getattr(_written_type(flow, annotation, None), "capacity", None)
         with flow.at(node):
-            value = sequences.to_list(flow, sequences.generator(flow, node), room)
+            value = sequences.to_list(flow, generators.generator(flow, node), room)
     else:
         value = expressions.evaluate(flow, node)
-    is_container = builders.is_new(flow, value)
-    if not is_container and (kind_name(value) != "list" or not _is_new_list(flow, node)):
+    example = flow.type_of(value).example(flow, value)
+    if not example and (kind_name(value) != "list" or not _is_new_list(flow, node)):
         return value
-    example = (lambda: builders.example(value)) if is_container else None
     try:
-        plain = places.variable_type(_written_type(flow, annotation, example))
+        ty = places.variable_type(_written_type(flow, annotation, example))
     except FieldError as error:
         is_empty = value == Items((), "list") or isinstance(value, Fresh) and not value.obj
         return flow.refuse(error.cause) if is_empty else value
-    return places.new_list(flow, value, plain) if isinstance(plain, ListType | KeyedType) else value
+    return places.new_list(flow, value, ty) if packing.is_collection(ty) else value
 
 
 def _written_type(flow: Flow, annotation: ast.expr, example: Callable[[], object] | None) -> Layout:
@@ -245,26 +231,21 @@ def assign(flow: Flow, target: ast.expr, value: Value) -> None:
         else:
             key = flow.pin(value)
             owner, step = _assignment_target(flow, target)
-            if builders.is_dict(owner) and not isinstance(step, str):
-                keyed.put(flow, owner, step, flow.unpin(key))
-            else:
-                _store(flow, owner, step, flow.unpin(key))
+            _store(flow, owner, step, flow.unpin(key))
 
 
 def _store(flow: Flow, owner: Ref, step: str | Value, value: Value) -> None:
-    if setter := objects.setter(owner, step):
-        calls.inline(flow, setter, [owner, value])
-    elif ndarrays.is_array(owner) and not isinstance(step, str):
-        ndarrays.assign(flow, owner, step, value)
-    elif isinstance(step, Lazy) and step.kind == "slice":
-        standard.assign_slice(flow, owner, step, value)
+    if not isinstance(step, str):
+        subscripts.assign(flow, owner, step, value)
+    elif setter := objects.setter(owner, step):
+        flow.inline(setter, [owner, value])
     else:
-        places.write(flow, owner, _step(flow, owner, step), value)
+        places.write(flow, owner, step, value)
 
 
 def unpacked(flow: Flow, value: Value, count: int) -> list[Value]:
-    value = expressions.unwrap(flow, value, TypeError)
-    value = expressions.as_sequence(flow, value) if kind_name(value) == "str" else value
+    value = unwrap(flow, value, TypeError)
+    value = sequences.as_sequence(flow, value) if kind_name(value) == "str" else value
     length = sequences.length(flow, value)
     if not length.lo <= count <= length.hi:
         flow.refuse(f"this {kind_name(value)} cannot be unpacked into {count} targets; write one for each element")
@@ -275,8 +256,8 @@ def unpacked(flow: Flow, value: Value, count: int) -> list[Value]:
 def _assignment_target(flow: Flow, target: ast.expr) -> tuple[Ref, str | Value]:
     """Returns the object that an assignment mutates, and the field's name or the element's index."""
     if isinstance(target, ast.Attribute):
-        owner = expressions.unwrap(flow, expressions.evaluate(flow, target.value), AttributeError)
-        if not isinstance(owner, Ref) or not isinstance(owner.ty, RecordType) or builders.kind(owner):
+        owner = unwrap(flow, expressions.evaluate(flow, target.value), AttributeError)
+        if not isinstance(owner, Ref) or not isinstance(owner.ty, RecordType) or isinstance(owner.ty, Composite):
             flow.refuse(f"an attribute of {kind_name(owner)} cannot be set; keep the value in a field of the actor")
         if (name := flow.frame.mangled(target.attr)) not in owner.ty.fields and not objects.setter(owner, name):
             flow.refuse(f"`{target.attr}` is not a field of {kind_name(owner)}; declare it in the class, with its type")
@@ -286,62 +267,34 @@ def _assignment_target(flow: Flow, target: ast.expr) -> tuple[Ref, str | Value]:
             "only a name, a field, an element or a slice can be assigned; write a slice for the rest, as in `items[1:]`"
         )
     items, index = expressions.evaluate_all(flow, [target.value, target.slice])
-    items = expressions.unwrap(flow, items, TypeError)
-    return items if builders.is_dict(items) else ndarrays.mutable(flow, items) if ndarrays.is_array(
-        items
-    ) else lists.mutable_list(flow, items), index
-
-
-def _step(flow: Flow, owner: Ref, step: str | Value) -> str | Int:
-    return step if isinstance(step, str) else sequences.normalized_index(flow, owner, step)
-
-
-def augmented(flow: Flow, name: str, old: Value, right: Value) -> Value | None:
-    """Applies the operator of an augmented assignment. Returns the new value, or None if `old` has changed in place."""
-    if isinstance(old, Maybe) and isinstance(old.value, Ref):
-        old = expressions.unwrap(flow, old, TypeError)
-    if container_methods.in_place(flow, name, old, right):
-        return None
-    if ndarrays.is_array(old):
-        ndarrays.assign(flow, old, ndarrays.WHOLE, expressions.binary(flow, name, old, right))
-        return None
-    if kind_name(old) != "list":
-        return expressions.binary(flow, name, old, right)
-    # With an array, NumPy's own operator would take over.
-    if name != "Add" or ndarrays.is_array(right):
-        flow.refuse("a list supports only `+=`, and not with an array; write a loop")
-    calls.inline(flow, prelude.extend, [lists.mutable_list(flow, old, resizes=True), right])
-    return None
+    items = unwrap(flow, items, TypeError)
+    return flow.type_of(items).mutable(flow, items) or subscripts.mutable_list(flow, items), index
 
 
 def _augmented_assign(flow: Flow, stmt: ast.AugAssign) -> None:
-    target, slot = stmt.target, None
+    target, name = stmt.target, type(stmt.op).__name__
+
+    def right() -> Value:
+        return expressions.evaluate(flow, stmt.value)
+
     if isinstance(target, ast.Name):
-        old = expressions.evaluate(flow, ast.copy_location(ast.Name(target.id, ast.Load()), target))
-    else:
-        owner, step = _assignment_target(flow, target)
-        if builders.is_dict(owner) and not isinstance(step, str):
-            return container_methods.augmented_entry(flow, owner, step, stmt)
-        slot = flow.pin(owner), step
-        old = (
-            expressions.attribute(flow, owner, step)
-            if isinstance(step, str)
-            else ndarrays.subscript(flow, owner, step)
-            if ndarrays.is_array(owner)
-            else places.read(flow, owner, _step(flow, owner, step))
-        )
-    key = flow.pin(old)
-    right = expressions.evaluate(flow, stmt.value)
-    old = flow.unpin(key)
-    changed = slot and flow.unpin(slot[0])
-    # A part of an array may be a copy, so the result is stored.
-    apply = expressions.binary if changed and ndarrays.is_array(changed) else augmented
-    if (new := apply(flow, type(stmt.op).__name__, old, right)) is None:
-        if slot and isinstance(changed, Ref) and objects.setter(changed, slot[1]):
-            flow.refuse("an operator cannot change a property in place; call a method, such as `extend` or `update`")
+        key = flow.pin(expressions.evaluate(flow, ast.copy_location(ast.Name(target.id, ast.Load()), target)))
+        operand = right()
+        if new := operators.augmented(flow, name, flow.unpin(key), operand):
+            assign(flow, target, new)
         return
-    if slot and isinstance(changed, Ref):
-        # The right side may have changed the length from which a negative index counts.
-        _store(flow, changed, slot[1], new)
+    owner, step = _assignment_target(flow, target)
+    if not isinstance(step, str) and flow.type_of(owner).update_item(flow, owner, step, name, right):
+        return
+    owner_key = flow.pin(owner)
+    if isinstance(step, str):
+        key = flow.pin(expressions.attribute(flow, owner, step))
     else:
-        assign(flow, target, new)
+        key = flow.pin(places.read(flow, owner, sequences.normalized_index(flow, owner, step)))
+    operand = right()
+    old, owner = flow.unpin(key), cast(Ref, flow.unpin(owner_key))
+    if new := operators.augmented(flow, name, old, operand):
+        # The right side may have changed the length from which a negative index counts.
+        _store(flow, owner, step, new)
+    elif objects.setter(owner, step):
+        flow.refuse("an operator cannot change a property in place; call a method, such as `extend` or `update`")

@@ -7,18 +7,19 @@ import math
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ...._layouts.types import BOOL, F64, I64, Layout, ListType
-from ...core import comparisons, integers, numbers, sequences
+from ...core import comparisons, constants, integers, numbers, sequences
+from ...core.flow import Flow
 from ...core.integers import ONE, ZERO
-from ...core.values import NONE, Grid, Int, Items, Maybe, Static, Text, Value, boolean, integer, kind_name
-from ...syntax import calls, expressions
+from ...core.optionals import unwrap, with_each_none
+from ...core.table import inlined_call
+from ...core.values import NONE, Int, Items, Maybe, Static, Text, Value, boolean, integer, kind_name, plain
+from ...syntax import calls
 from . import ndarrays, numpy_values
 from . import prelude_numpy as inlined
-
-if TYPE_CHECKING:
-    from ...core.flow import Flow
+from .ndarrays import Grid
 
 _DTYPES: dict[str, Layout] = {"float64": F64, "int64": I64, "bool": BOOL}
 
@@ -47,7 +48,7 @@ def _array(flow: Flow, value: Value, /, dtype: Value = NONE) -> Value:
 
 
 def _asarray(flow: Flow, value: Value, /, dtype: Value = NONE) -> Value:
-    value = expressions.unwrap(flow, value)
+    value = unwrap(flow, value)
     is_same = ndarrays.is_array(value) and _dtype(flow, dtype) in (None, ndarrays.grid(flow, value).number)
     return value if is_same else _array(flow, value, dtype)
 
@@ -70,7 +71,7 @@ def _constant(number: Grid) -> Callable[..., Value]:
 
 
 def _filled(number: float, flow: Flow, shape: Value, dtype: Value = NONE) -> Value:
-    return _full(flow, shape, expressions.lift(flow, number), dtype)
+    return _full(flow, shape, constants.lift(flow, number), dtype)
 
 
 def _full_like(flow: Flow, a: Value, fill_value: Value, dtype: Value = NONE) -> Value:
@@ -175,10 +176,8 @@ def _reduction(function: Callable[..., Any], number: Layout | None = None) -> Ca
             flow.refuse("`axis` is a constant, and one of the array's; write `axis=0`, or leave it out")
 
         def of(line: Grid) -> Value:
-            arguments = [ndarrays.copied(flow, line, ListType), *map(numpy_values.plain, more)]
-            result = calls.inline(
-                flow, function, arguments, {key: numpy_values.plain(it) for key, it in keywords.items()}
-            )
+            arguments = [ndarrays.copied(flow, line, ListType), *map(plain, more)]
+            result = flow.inline(function, arguments, {key: plain(it) for key, it in keywords.items()})
             return ndarrays.built(flow, (), lambda: result)
 
         if along is None or len(source.shape) == 1:
@@ -194,9 +193,7 @@ def _reduction(function: Callable[..., Any], number: Layout | None = None) -> Ca
 
 def _elementwise(name: str, flow: Flow, /, *arguments: Value) -> Value:
     if name == "clip" and any(isinstance(it, Maybe) for it in arguments[1:]):
-        return expressions.with_each_none(
-            flow, arguments[1:], functools.partial(_elementwise, name, flow, arguments[0])
-        )
+        return with_each_none(flow, arguments[1:], functools.partial(_elementwise, name, flow, arguments[0]))
     if name == "float64" and [kind_name(it) for it in arguments] in (["int or None"], ["float or None"]):
         return ndarrays.grid(flow, arguments[0], F64, is_cast=True).at()
     if not any(ndarrays.is_array(it) or kind_name(it) in ("list", "tuple", "deque") for it in arguments):
@@ -212,10 +209,6 @@ def _elementwise(name: str, flow: Flow, /, *arguments: Value) -> Value:
     return ndarrays.mapped(flow, [ndarrays.grid(flow, it) for it in given], of)
 
 
-def _inlined(function: Callable[..., Any]) -> Callable[..., Value]:
-    return lambda flow, /, *arguments, **keywords: calls.inline(flow, function, list(arguments), keywords)
-
-
 def _table(flow: Flow, shape: Value, cell: Value) -> Value:
     return ndarrays.built(flow, _shape(flow, shape), lambda *at: calls.apply(flow, cell, list(at), {}))
 
@@ -228,7 +221,7 @@ def _rows(flow: Flow, a: Value, axis: Value) -> Value:
 
 def _tolist(flow: Flow, a: Value, /) -> Value:
     _axes(flow, a, ranks=(1,))
-    return sequences.collect(flow, lambda add: sequences.iterate(flow, a, lambda it: add(numpy_values.plain(it))))
+    return sequences.collect(flow, lambda add: sequences.iterate(flow, a, lambda it: add(plain(it))))
 
 
 def _set_all(flow: Flow, a: Value, value: Value, /) -> Value:
@@ -238,9 +231,7 @@ def _set_all(flow: Flow, a: Value, value: Value, /) -> Value:
 
 def _isscalar(flow: Flow, value: Value, /) -> Value:
     if isinstance(value, Maybe):
-        return expressions.with_each_none(
-            flow, [value], lambda it: boolean(False) if it == NONE else _isscalar(flow, it)
-        )
+        return with_each_none(flow, [value], lambda it: boolean(False) if it == NONE else _isscalar(flow, it))
     return boolean(
         not ndarrays.is_array(value) and kind_name(value) != "list" and not _axes(flow, value, ranks=(0,)).shape
     )
@@ -260,7 +251,7 @@ _REDUCTIONS = {
 }
 _FUNCTIONS: dict[str, Callable[..., Value]] = {
     **_REDUCTIONS,
-    **{it.__name__: _inlined(it) for it in inlined.OF_ARRAYS},
+    **{it.__name__: inlined_call(it) for it in inlined.OF_ARRAYS},
     **{
         name: functools.partial(lambda op, flow, a, b, /: ndarrays.binary(flow, op, a, b), op)
         for name, op in (("add", "Add"), ("divide", "Div"), ("multiply", "Mult"), ("subtract", "Sub"))
@@ -270,10 +261,10 @@ _FUNCTIONS: dict[str, Callable[..., Value]] = {
     "asarray": _asarray,
     "concatenate": _concatenate,
     "copy": lambda flow, a, /: _array(flow, a),
-    "dot": _inlined(inlined.matmul),
+    "dot": inlined_call(inlined.matmul),
     "full": _full,
     "full_like": _full_like,
-    "identity": _inlined(inlined.eye),
+    "identity": inlined_call(inlined.eye),
     "isscalar": _isscalar,
     "norm": _reduction(inlined.norm, F64),
     "ones": functools.partial(_filled, 1.0),
@@ -291,9 +282,9 @@ METHODS: dict[str, Callable[..., Value]] = {
     "astype": lambda flow, a, dtype, /: _array(flow, a, dtype),
     "fill": _set_all,
     "flatten": _flatten,
-    "item": _inlined(inlined.item),
+    "item": inlined_call(inlined.item),
     "reshape": _reshape,
-    "sort": lambda flow, a, /: _set_all(flow, a, calls.inline(flow, inlined.sort, [a])),
+    "sort": lambda flow, a, /: _set_all(flow, a, flow.inline(inlined.sort, [a])),
     "tolist": _tolist,
 }
 _INTRINSICS: dict[int, Callable[..., Value]] = {
@@ -320,7 +311,9 @@ def find(it: object) -> Callable[..., Value] | None:
     return _INTRINSICS.get(id(it))
 
 
-def attribute(flow: Flow, array: Value, name: str) -> Value:
+def attribute(flow: Flow, array: Value, name: str) -> Value | None:
+    if name not in ("shape", "size", "ndim", "T"):
+        return None
     if name == "T":
         return _transposed(flow, array)
     shape = ndarrays.shape_of(flow, array)

@@ -8,20 +8,22 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import replace
-from typing import TYPE_CHECKING, TypeGuard, cast
+from dataclasses import dataclass, replace
+from typing import TypeGuard, cast
 
 from ...._layouts.types import BOOL, F64, I64, USIZE, ArrayType, Layout, ListType, describe
-from ...core import aliases, comparisons, integers, numbers, places, sequences
+from ...core import aliases, comparisons, integers, numbers, operators, places, sequences, subscripts
+from ...core.flow import Flow
+from ...core.frames import Consumer
 from ...core.integers import ONE, ZERO
 from ...core.ir import Local, Operand, arith, zeroes
+from ...core.optionals import unwrap, with_each_none
 from ...core.values import (
     FALSE,
     NONE,
     Alias,
     Bool,
     Float,
-    Grid,
     Int,
     IntOrFloat,
     Items,
@@ -33,20 +35,30 @@ from ...core.values import (
     Value,
     floating,
     integer,
+    is_slice,
     kind_name,
     numpy_type,
+    plain,
     refs,
     with_numpy,
 )
-from ...syntax import calls, expressions
 from . import numpy_values
 from . import prelude_numpy as inlined
 
-if TYPE_CHECKING:
-    from ...core.flow import Flow
-
 WHOLE = Lazy("slice", (NONE, NONE, NONE))
 _SEQUENCES = ("list", "tuple", "deque", "range")
+
+
+@dataclass(frozen=True)
+class Grid:
+    """What NumPy would make an array of. `at` emits the code that reads the number at one index for each axis.
+
+    `number` is the dtype. It is None for a single number that may be an int or a float.
+    """
+
+    shape: tuple[Int, ...]
+    number: Layout | None
+    at: Callable[..., Value]
 
 
 def in_memory(value: Value) -> TypeGuard[Ref]:
@@ -80,7 +92,7 @@ def _number(flow: Flow, value: Value) -> Layout | None:
 
 def as_number(flow: Flow, value: Value, number: Layout) -> Value:
     """Converts a number to a dtype, as `astype` does."""
-    value = numpy_values.plain(expressions.unwrap(flow, value))
+    value = plain(unwrap(flow, value))
     if number == I64:
         whole = numbers.for_each_type(
             flow, value, lambda it: it if isinstance(it, Int) else numbers.truncated(flow, it)
@@ -99,10 +111,8 @@ def grid(flow: Flow, value: Value, number: Layout | None = None, *, is_cast: boo
     may_be_none = value == NONE or isinstance(value, Maybe) and numbers.is_number(value.value)
     if is_cast and may_be_none and number in (F64, BOOL):
         missing = floating(math.nan) if number == F64 else FALSE
-        value = expressions.with_each_none(
-            flow, [value], lambda it: missing if it == NONE else grid(flow, it, number).at()
-        )
-    value = expressions.unwrap(flow, value)
+        value = with_each_none(flow, [value], lambda it: missing if it == NONE else grid(flow, it, number).at())
+    value = unwrap(flow, value)
     if isinstance(value, Items):
         return _of_display(flow, value, number, is_cast)
     if not is_array(value) and kind_name(value) not in _SEQUENCES:
@@ -188,7 +198,7 @@ def built(flow: Flow, shape: Sequence[Int], cell: Callable[..., Value], cls: typ
     result = Ref(Root(flow.assign(Local(ty), {"Use": zeroes(ty)}), "local"), (), ty)
 
     def store(*at: Int) -> None:
-        stored = places.converted(flow, numpy_values.plain(cell(*at)), number)
+        stored = places.converted(flow, plain(cell(*at)), number)
         flow.emit({"Set": {"to": places.place(flow, result, *at), "value": {"Use": stored}}})
 
     def fill(at: Int) -> None:
@@ -252,7 +262,7 @@ def mapped(flow: Flow, operands: Sequence[Grid], function: Callable[..., Value])
 
 def binary(flow: Flow, name: str, a: Value, b: Value, /) -> Value:
     if name == "MatMult":
-        return calls.inline(flow, inlined.matmul, [a, b])
+        return flow.inline(inlined.matmul, [a, b])
 
     def of(x: Value, y: Value) -> Value:
         if name == "Div":
@@ -264,7 +274,16 @@ def binary(flow: Flow, name: str, a: Value, b: Value, /) -> Value:
     return mapped(flow, [grid(flow, a), grid(flow, b)], of)
 
 
-def compare(flow: Flow, name: str, a: Value, b: Value) -> Value:
+def unary(flow: Flow, name: str, array: Value) -> Value:
+    def of(it: Value) -> Value:
+        return flow.negation(it) if name == "Invert" and isinstance(it, Bool) else operators.unary(flow, name, it)
+
+    return mapped(flow, [grid(flow, array)], of)
+
+
+def compare(flow: Flow, name: str, a: Value, b: Value) -> Value | None:
+    if name in ("Is", "IsNot", "In", "NotIn") or not (is_array(a) or is_array(b)):
+        return None
     return mapped(flow, [grid(flow, a), grid(flow, b)], lambda x, y: comparisons.compare(flow, name, x, y))
 
 
@@ -290,8 +309,8 @@ def _checked_index(flow: Flow, size: Int, index: Value) -> Int:
 
 def _positions(flow: Flow, size: Int, index: Value) -> Value:
     """Returns what an index selects of an axis: one position, or a sequence of them."""
-    if isinstance(index, Lazy) and index.kind == "slice":
-        return sequences.slice_indices(flow, size, index)
+    if is_slice(index):
+        return subscripts.slice_indices(flow, size, index)
     if isinstance(index, Maybe):
         flow.refuse(
             "this index may be None, for which NumPy adds an axis; write `a[int(i)]`, or `a[np.array(indices)]`"
@@ -300,11 +319,11 @@ def _positions(flow: Flow, size: Int, index: Value) -> Value:
         return _checked_index(flow, size, index)
     chosen = grid(flow, index)
 
-    def keep(add: Callable[[Value], object], at: Int) -> Value:
+    def keep(add: Consumer, at: Int) -> Value:
         add(at)
         return NONE
 
-    def select(add: Callable[[Value], object], at: Int) -> None:
+    def select(add: Consumer, at: Int) -> None:
         if isinstance(it := chosen.at(at), Bool):
             flow.branch(it, lambda: keep(add, at), lambda: NONE)
         else:
@@ -341,6 +360,8 @@ def _selection(flow: Flow, shape: Sequence[Int], index: Value) -> tuple[list[Int
 
 def subscript(flow: Flow, array: Value, index: Value) -> Value:
     """Compiles `array[index]`. Integers give a number, or a row in the array's own memory."""
+    if isinstance(array, Lazy) and is_slice(index) and (constant := numpy_values.sliced(flow, array, index)):
+        return constant
     parts = index.parts if isinstance(index, Items) and index.kind == "tuple" else (index,)
     if parts and all(isinstance(it, Int) for it in parts) and len(parts) <= len(shape_of(flow, array)):
         for it in parts:
@@ -364,7 +385,7 @@ def mutable(flow: Flow, array: Value) -> Ref:
     return array
 
 
-def assign(flow: Flow, array: Value, index: Value, value: Value) -> None:
+def assign(flow: Flow, array: Value, index: Value, value: Value) -> bool:
     """Compiles `array[index] = value`. The value is copied first, because it may overlap the array."""
     ref = mutable(flow, array)
     number = cast(ArrayType, ref.ty).number
@@ -387,6 +408,16 @@ def assign(flow: Flow, array: Value, index: Value, value: Value) -> None:
 
     with flow.uncaught():
         _each_index(flow, shape, store)
+    return True
+
+
+def update_item(flow: Flow, array: Ref, index: Value, name: str, right: Callable[[], Value]) -> bool:
+    """Compiles a statement such as `array[index] += value`. The part may be a copy, so the result is stored."""
+    array_key = flow.pin(array)
+    part_key = flow.pin(subscript(flow, array, index))
+    operand = right()
+    part = flow.unpin(part_key)
+    return assign(flow, flow.unpin(array_key), index, operators.binary(flow, name, part, operand))
 
 
 def without_own_view(flow: Flow, value: Value, owner: Ref, field: str | Int) -> Value:
@@ -398,8 +429,10 @@ def without_own_view(flow: Flow, value: Value, owner: Ref, field: str | Int) -> 
     return replace(value, aliases=value.aliases - own)
 
 
-def converted(flow: Flow, value: Value, ty: Layout, into: RootKind) -> Operand:
+def converted(flow: Flow, value: Value, ty: Layout, into: RootKind) -> Operand | None:
     """Returns an array as an operand of this type. Neither a list nor a dtype is converted, as CPython would not."""
+    if not is_array(value) and not isinstance(ty, ArrayType):
+        return None
     if not is_array(value) or not isinstance(ty, ArrayType):
         advice = "declare it as `np.ndarray`, or write `.tolist()`" if is_array(value) else "write `np.array(...)`"
         flow.refuse(f"{kind_name(value)} cannot be stored as {describe(ty)}; {advice}")

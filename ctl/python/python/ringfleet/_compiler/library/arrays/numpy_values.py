@@ -9,17 +9,15 @@ from __future__ import annotations
 
 import math
 import sys
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any, cast
 
 from ...._layouts.types import BOOL, F32, F64, I64, INTS, U64, IntType, Layout
-from ...core import comparisons, integers, numbers, sequences
-from ...core.values import NONE, Bool, Float, Int, Lazy, Static, Value, integer, numpy_type, with_numpy
-from ...syntax import calls, expressions
+from ...core import comparisons, constants, integers, numbers, sequences
+from ...core.flow import Flow
+from ...core.optionals import unwrap
+from ...core.values import NONE, Bool, Float, Int, Lazy, Static, Value, integer, numpy_type, plain, with_numpy
+from ...syntax import calls
 from . import prelude_numpy
-
-if TYPE_CHECKING:
-    from ...core.flow import Flow
 
 ARRAY_ELEMENTS_MAX = 4096
 
@@ -59,9 +57,9 @@ def lift(flow: Flow, it: Any) -> Value | None:
     if (numpy := sys.modules.get("numpy")) is None:
         return None
     if isinstance(it, numpy.str_):
-        return expressions.lift(flow, str(it))
+        return constants.lift(flow, str(it))
     if isinstance(it, numpy.generic) and (ty := _layout(it.dtype)):
-        value = expressions.lift(flow, it.item())
+        value = constants.lift(flow, it.item())
         return with_numpy(integer(value.lo) if isinstance(value, Int) else value, ty)
     if type(it) is not numpy.ndarray or not it.ndim or not _layout(it.dtype):
         return None
@@ -89,7 +87,7 @@ def sliced(flow: Flow, array: Lazy, bounds: Lazy) -> Value | None:
     whole, _, axis = _view(array)
     ends = [it.known if isinstance(it, Int) else None for it in bounds.parts]
     is_constant = ends.count(None) == bounds.parts.count(NONE) and ends[2] != 0
-    return expressions.lift(flow, whole[slice(*ends)]) if is_constant and not axis else None
+    return constants.lift(flow, whole[slice(*ends)]) if is_constant and not axis else None
 
 
 def element(flow: Flow, array: Lazy, at: Int) -> Value:
@@ -101,19 +99,14 @@ def element(flow: Flow, array: Lazy, at: Int) -> Value:
     if axis + 1 < whole.ndim:
         return Lazy("ndarray", (array.parts[0], position, integer(axis + 1)))
     if position.known is not None:
-        return expressions.lift(flow, whole.flat[position.known])
+        return constants.lift(flow, whole.flat[position.known])
     if whole.size > ARRAY_ELEMENTS_MAX:
         flow.refuse(
             f"this array has {whole.size} elements, and the limit is {ARRAY_ELEMENTS_MAX}; "
             "put them into an `rf.SharedTable`"
         )
-    flat = expressions.lift(flow, tuple(whole.ravel().tolist()))
+    flat = constants.lift(flow, tuple(whole.ravel().tolist()))
     return with_numpy(sequences.element(flow, flat, position), _layout(whole.dtype))
-
-
-def plain(value: Value) -> Value:
-    """Returns the number as Python's own, as `float` and the functions of `math` take it."""
-    return with_numpy(value, None)
 
 
 def _checked_types(flow: Flow, *values: Value) -> list[Layout]:
@@ -162,14 +155,18 @@ def binary(flow: Flow, name: str, a: Value, b: Value) -> Value:
         return _result(flow, result, types)
 
 
-def unary(flow: Flow, value: Value, operator: Callable[[Value], Value]) -> Value:
-    """Compiles `-`, `+`, `~` or `abs`, which `operator` does for Python's numbers."""
-    if not (ty := numpy_type(value)):
-        return operator(value)
+def unary(flow: Flow, name: str, value: Value) -> Value:
+    """Compiles `-`, `+`, `~` or `abs` for a number that may be NumPy's."""
     if isinstance(value, Bool):
         flow.refuse("NumPy does not count its bools as numbers here; write `not`, or `int(...)`")
-    result = operator(plain(value))
+    ty, result = cast(Layout, numpy_type(value)), numbers.unary(flow, name, plain(value))
     return with_numpy(result, ty) if ty == F32 else _result(flow, result, [ty])
+
+
+def classes(value: Value) -> list[type]:
+    floats = ["float64", "float32", "float16"] if numpy_type(value) == F32 else ["float64"]
+    names = floats if isinstance(value, Float) else ["int64", "uint64", "bool_"]
+    return [getattr(sys.modules["numpy"], name) for name in names]
 
 
 def before_comparison(flow: Flow, a: Int | Float, b: Int | Float) -> None:
@@ -184,7 +181,7 @@ def of_numbers(flow: Flow, name: str, arguments: list[Value], *, are_elements: b
     """Compiles one of `FUNCTIONS` for single numbers, which may be the elements of arrays."""
     if len(arguments) not in _OPERANDS.get(name, (1,)):
         flow.refuse(f"`np.{name}` cannot take {len(arguments)} arguments here; pass only its operands")
-    arguments = [it if it == NONE else expressions.unwrap(flow, it) for it in arguments]
+    arguments = [it if it == NONE else unwrap(flow, it) for it in arguments]
     is_conversion = name in ("float64", "int64")
     types = [] if is_conversion else _checked_types(flow, *arguments)
     is_narrow = any(isinstance(it, Bool) for it in arguments) or {I64, F64}.union(types) != {I64, F64}

@@ -1,4 +1,4 @@
-"""NumPy's functions on numbers and arrays, in the Python subset of handlers, as in `prelude.py`."""
+"""NumPy's functions on numbers and arrays, in the Python subset of handlers, as in `prelude`."""
 
 import math
 from typing import Any

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import ast
 import functools
-import math
 import operator
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from types import BuiltinFunctionType, FunctionType
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeGuard, cast
+from typing import Any, TypeAlias, TypeGuard, cast
 
 from ...._layouts.checks import checked, zero
 from ...._layouts.composites import (
@@ -46,9 +45,12 @@ from ...._layouts.types import (
     encode,
     within,
 )
-from ...core import aliases, defaults, integers, numbers, packing, places, sequences
+from ...core import aliases, constants, defaults, integers, numbers, packing, places, sequences, subscripts
+from ...core.flow import Flow
+from ...core.frames import Consumer
 from ...core.integers import ONE
 from ...core.ir import Const, Local, Operand, zeroes
+from ...core.optionals import unwrap
 from ...core.values import (
     NONE,
     Float,
@@ -67,11 +69,8 @@ from ...core.values import (
     refs,
     text,
 )
-from ...syntax import calls, expressions, statements
-from . import container_methods, keyed, prelude_containers
-
-if TYPE_CHECKING:
-    from ...core.flow import Flow
+from ...syntax import expressions, generators, statements
+from . import keyed, prelude_containers
 
 Container: TypeAlias = KeyedType | DequeType
 _CLASSES = (*DICTS, set, frozenset, deque)
@@ -135,8 +134,10 @@ def _empty(flow: Flow, ty: Container) -> Ref:
     return Ref(Root(flow.assign(Local(ty), {"Use": zeroes(ty)}), "local"), (), ty)
 
 
-def converted(flow: Flow, value: Value, ty: Container, into: RootKind) -> Operand:
+def converted(flow: Flow, value: Value, ty: Layout, into: RootKind) -> Operand | None:
     """Returns a container as an operand of this type. It must behave alike, as in CPython it would stay what it is."""
+    if not isinstance(ty, Container):
+        return None
     if not kind(value) or not fits(ty, example(value)):
         advice = f"make it with `{maker(ty)}`"
         if isinstance(ty, DequeType) and kind(value) is deque and (maxlen := example(value).maxlen):
@@ -202,7 +203,7 @@ def in_memory(flow: Flow, value: Value) -> Ref:
     if isinstance(value, Ref):
         return value
     container, cls = cast(Static, value).obj, cast(type, kind(value))
-    items = [expressions.lift(flow, it) for it in (container.items() if isinstance(container, dict) else container)]
+    items = [constants.lift(flow, it) for it in (container.items() if isinstance(container, dict) else container)]
     placeholder = [Items((ONE, ONE)) if cls in DICTS else ONE]
     ty = _inferred(flow, cls, items or placeholder, max(1, len(items)), container)
     constant = _constant(flow, container, ty)
@@ -235,20 +236,6 @@ def _inferred(flow: Flow, cls: type, items: Sequence[Value], capacity: int, like
         flow.refuse(error.cause)
 
 
-def survey(flow: Flow, produce: Callable[[Callable[[Value], object]], object]) -> tuple[list[Value], int]:
-    """Returns the items that `produce` passes to its callback in a dry run, and how many there may be at run time."""
-    found: list[Value] = []
-    depth, most = len(flow.trip_counts), 0
-
-    def note(item: Value) -> None:
-        nonlocal most
-        found.append(item)
-        most = max(most, math.prod(flow.trip_counts[depth:]))
-
-    flow.dry_run(lambda: produce(note))
-    return found, most
-
-
 @contextmanager
 def _unobserved(flow: Flow) -> Iterator[None]:
     """Leaves changes out of the count of effects, for a container that the program does not have yet."""
@@ -264,7 +251,7 @@ def gathered(flow: Flow, like: Any, sources: Sequence[Value], *, counts: bool = 
     """
     cls, keys = class_of(like), [flow.pin(it) for it in sources]
 
-    def produce(key: Any, add: Callable[[Value], object]) -> None:
+    def produce(key: Any, add: Consumer) -> None:
         def each(item: Value) -> None:
             if cls in DICTS:
                 item = Items((item, ONE) if counts else tuple(statements.unpacked(flow, item, 2)))
@@ -275,7 +262,7 @@ def gathered(flow: Flow, like: Any, sources: Sequence[Value], *, counts: bool = 
     def add(item: Value) -> None:
         with _unobserved(flow):
             if cls is deque:
-                container_methods.push(flow, result, item)
+                keyed.push(flow, result, item)
             elif cls not in DICTS:
                 keyed.add(flow, result, item)
             elif counts:
@@ -284,7 +271,7 @@ def gathered(flow: Flow, like: Any, sources: Sequence[Value], *, counts: bool = 
             else:
                 keyed.put(flow, result, *cast(Items, item).parts, may_move=False)  # type: ignore[arg-type]
 
-    surveys = [survey(flow, functools.partial(produce, key)) for key in keys]
+    surveys = [sequences.survey(flow, functools.partial(produce, key)) for key in keys]
     found = [item for items, _ in surveys for item in items]
     if found:
         ty = _inferred(flow, cls, found, max(1, sum(most for _, most in surveys)), like)
@@ -299,18 +286,18 @@ def gathered(flow: Flow, like: Any, sources: Sequence[Value], *, counts: bool = 
 
 def entries(flow: Flow, value: Value, /) -> Value:
     """Returns the pairs of a dict, and any other value unchanged."""
-    if kind(value := expressions.unwrap(flow, value, TypeError)) not in DICTS:
+    if kind(value := unwrap(flow, value, TypeError)) not in DICTS:
         return value
     if isinstance(value, Static):
-        return expressions.lift(flow, tuple(value.obj.items()))
+        return constants.lift(flow, tuple(value.obj.items()))
     return Lazy("dict_items", (value,))
 
 
 def members(flow: Flow, value: Value, /) -> Value:
     """Returns an iterable for a caller whose result does not depend on the order, so that it may come from a set."""
-    value = expressions.unwrap(flow, value, TypeError)
+    value = unwrap(flow, value, TypeError)
     if isinstance(value, Static) and kind(value) in (set, frozenset):
-        return expressions.lift(flow, tuple(sorted(value.obj, key=repr)))
+        return constants.lift(flow, tuple(sorted(value.obj, key=repr)))
     if _is_set(value):
         return Lazy("dict_keys", (value,))
     if not is_over_set(value):
@@ -322,7 +309,7 @@ def members(flow: Flow, value: Value, /) -> Value:
         found = sequences.collect(
             flow, lambda add: sequences.iterate(flow, items, lambda it: add(packing.keeping_none(it)))
         )
-    if flow.effects != before or any(isinstance(it, ast.NamedExpr) for it in ast.walk(value.code[0])):
+    if flow.effects != before or any(isinstance(it, ast.NamedExpr) for it in ast.walk(value.code.node)):
         flow.refuse(keyed.ORDER)
     return found
 
@@ -367,7 +354,7 @@ def display(flow: Flow, node: ast.Dict | ast.Set | ast.DictComp | ast.SetComp) -
         if isinstance(node, ast.SetComp)
         else ast.copy_location(ast.List([node.key, node.value], ast.Load()), node)
     )
-    items = sequences.generator(flow, ast.copy_location(ast.GeneratorExp(item, node.generators), node))
+    items = generators.generator(flow, ast.copy_location(ast.GeneratorExp(item, node.generators), node))
     return _set(flow, items) if isinstance(node, ast.SetComp) else gathered(flow, {}, [items])
 
 
@@ -384,7 +371,7 @@ def _counter(flow: Flow, items: Value = _NOTHING, /, **more: Value) -> Value:
     items = _NOTHING if items == NONE else items
     has_counts = kind(items.value if isinstance(items, Maybe) else items) in DICTS
     if isinstance(items, Maybe):
-        items = calls.inline(flow, prelude_containers.if_present, [items, boolean(has_counts)])
+        items = flow.inline(prelude_containers.if_present, [items, boolean(has_counts)])
     if more and items != _NOTHING:
         flow.refuse("a Counter takes items or keywords, not both; call `update` with the others")
     if more or has_counts:
@@ -425,7 +412,7 @@ def _deque(flow: Flow, iterable: Value = _NOTHING, maxlen: Value = NONE) -> Valu
 
 
 def _fromkeys(cls: type, flow: Flow, keys: Value, value: Value = NONE, /) -> Value:
-    return calls.inline(flow, prelude_containers.fromkeys, [Fresh(cls()), keys, value])
+    return flow.inline(prelude_containers.fromkeys, [Fresh(cls()), keys, value])
 
 
 def _merged(flow: Flow, like: Value, *sources: Value) -> Value:
@@ -442,7 +429,7 @@ def _itemgetter(flow: Flow, *indices: Value) -> Value:
 
 
 def _get_items(getter: Any, flow: Flow, value: Value, /) -> Value:
-    found = [sequences.subscript(flow, value, expressions.lift(flow, it)) for it in getter.__reduce__()[1]]
+    found = [subscripts.subscript(flow, value, constants.lift(flow, it)) for it in getter.__reduce__()[1]]
     return found[0] if len(found) == 1 else Items(tuple(found))
 
 
@@ -451,8 +438,8 @@ def _next(flow: Flow, items: Value, default: Value | None = None, /) -> Value:
         flow.refuse("`next` takes a new iterator; write `next(iter(items))`, or a generator in its parentheses")
     items = items.parts[0] if items.kind == "iter" else items
     if default is None:
-        return calls.inline(flow, prelude_containers.first, [items])
-    return calls.inline(flow, prelude_containers.first_or, [items, default])
+        return flow.inline(prelude_containers.first, [items])
+    return flow.inline(prelude_containers.first_or, [items, default])
 
 
 _FUNCTIONS: dict[Any, Callable[..., Value]] = {

@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
-import ast
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NoReturn, cast
+from typing import Any, NoReturn, cast
 
 from ...._layouts.composites import DICTS, DictType, KeyedType
-from ...._layouts.types import I64, U64, USIZE, DequeType, ListType
+from ...._layouts.types import I64, ListType
 from ... import prelude
-from ...core import aliases, comparisons, integers, numbers, packing, places, sequences
+from ...core import aliases, comparisons, constants, integers, numbers, operators, packing, places, sequences
+from ...core.flow import Flow
 from ...core.integers import ONE, ZERO
-from ...core.ir import Local, const
+from ...core.ir import Local
+from ...core.optionals import unwrap, with_each_none
+from ...core.table import Implementation, call_listed, inlined_call, invoke
 from ...core.values import (
     FALSE,
     NONE,
     TRUE,
     Bool,
     Fresh,
-    Int,
     Items,
     Lazy,
     Ref,
@@ -27,15 +28,13 @@ from ...core.values import (
     Value,
     as_bool,
     integer,
+    is_slice,
     kind_name,
 )
-from ...syntax import calls, expressions, statements
+from ...syntax import calls
 from .. import lists
 from . import builders, keyed
 from . import prelude_containers as inlined
-
-if TYPE_CHECKING:
-    from ...core.flow import Flow
 
 # The methods whose arguments may be iterators.
 ITERATING = {
@@ -47,17 +46,12 @@ ITERATING = {
     "isdisjoint",
     "issubset",
     "issuperset",
-    "join",
     "subtract",
     "symmetric_difference",
     "symmetric_difference_update",
     "union",
     "update",
 }
-
-
-def _inlined(function: Callable[..., Any]) -> Callable[..., Value]:
-    return lambda flow, *arguments, **keywords: calls.inline(flow, function, list(arguments), keywords)
 
 
 def _default(flow: Flow, ref: Ref, default: Value) -> Value:
@@ -108,7 +102,7 @@ def _remove(flow: Flow, ref: Ref, key: Value, /) -> Value:
 
 
 def _update(flow: Flow, ref: Ref, other: Value = Items(()), /, **more: Value) -> Value:  # noqa: B008
-    pairs = Items(tuple(Items((expressions.lift(flow, name), value)) for name, value in more.items()))
+    pairs = Items(tuple(Items((constants.lift(flow, name), value)) for name, value in more.items()))
     return _each(inlined.update)(flow, ref, other, pairs)
 
 
@@ -116,9 +110,9 @@ def _counting(sign: int) -> Callable[..., Value]:
     def count(flow: Flow, ref: Ref, other: Value, /) -> Value:
         def of(it: Value) -> Value:
             function = inlined.add_counts if builders.kind(it) in DICTS else inlined.count
-            return NONE if it == NONE else calls.inline(flow, function, [ref, it, expressions.lift(flow, sign)])
+            return NONE if it == NONE else flow.inline(function, [ref, it, constants.lift(flow, sign)])
 
-        return expressions.with_each_none(flow, [other], of)
+        return with_each_none(flow, [other], of)
 
     return count
 
@@ -133,7 +127,7 @@ def _each(function: Callable[..., Any], *, needs_sets: bool = False, chains: boo
         keys = [flow.pin(it) for it in (subject, *others)]
         for key in keys[1:]:
             other = _as_set(flow, flow.unpin(key)) if needs_sets else flow.unpin(key)
-            result = calls.inline(flow, function, [flow.usable(flow.variables[keys[0]]), other])
+            result = flow.inline(function, [flow.usable(flow.variables[keys[0]]), other])
             if chains:
                 flow.variables[keys[0]] = result
         subject = flow.unpin(keys[0])
@@ -143,7 +137,7 @@ def _each(function: Callable[..., Any], *, needs_sets: bool = False, chains: boo
 
 
 def _with_set(function: Callable[..., Any]) -> Callable[..., Value]:
-    return lambda flow, subject, other, /: calls.inline(flow, function, [subject, _as_set(flow, other)])
+    return lambda flow, subject, other, /: flow.inline(function, [subject, _as_set(flow, other)])
 
 
 def _is_setlike(value: Value) -> bool:
@@ -151,43 +145,20 @@ def _is_setlike(value: Value) -> bool:
 
 
 def _as_set(flow: Flow, value: Value) -> Value:
-    value = expressions.unwrap(flow, value)
+    value = unwrap(flow, value)
     return value if _is_setlike(value) else calls.apply(flow, Static(set), [value], {})
-
-
-def push(flow: Flow, ref: Ref, item: Value, /, *, is_left: bool = False) -> Value:
-    """Compiles a deque's `append` or `appendleft`. One that has reached its `maxlen` loses the other end."""
-    ty = cast(DequeType, lists.before_growth(flow, ref).ty)
-    stored = places.to_store(flow, item, ref, ty.element)
-    if is_left or ty.has_maxlen:
-        aliases.before_overwrite(flow, ref.root, (*ref.steps, Int(None, 0, U64.hi)))
-
-    def drop() -> Value:
-        places.list_op(flow, ref, "Remove", const(USIZE, ty.capacity - 1 if is_left else 0))
-        return NONE
-
-    flow.branch(_is_at_maxlen(flow, ref), drop, lambda: NONE)
-    at = ZERO if is_left else sequences.length(flow, ref)
-    places.list_op(flow, ref, "Insert", integers.operand(flow, at, USIZE), stored)
-    keyed.note_resize(flow, ref)
-    return NONE
-
-
-def _is_at_maxlen(flow: Flow, ref: Ref) -> Bool:
-    ty = cast(DequeType, ref.ty)
-    return integers.compare(flow, "Eq", sequences.length(flow, ref), integer(ty.capacity)) if ty.has_maxlen else FALSE
 
 
 def _insert(flow: Flow, ref: Ref, at: Value, item: Value, /) -> Value:
     # CPython checks the index first.
     integers.checked_operand(flow, numbers.as_int(flow, at), I64)
-    flow.fault_if(_is_at_maxlen(flow, ref), "out_of_bounds", IndexError)
+    flow.fault_if(keyed.is_at_maxlen(flow, ref), "out_of_bounds", IndexError)
     return _as_list(flow, "insert", ref, at, item)
 
 
 def _as_list(flow: Flow, name: str, ref: Ref, *arguments: Value) -> Value:
     """Applies a method of lists that resizes or reorders to a deque."""
-    result = lists.of_lists(name)(flow, ref, *arguments)
+    result = lists.METHODS[name](flow, ref, *arguments)
     keyed.note_resize(flow, ref)
     return result
 
@@ -227,9 +198,9 @@ _METHODS: dict[type, dict[str, Callable[..., Value]]] = {
     },
     Counter: {
         **_DICT,
-        "most_common": _inlined(inlined.most_common),
+        "most_common": inlined_call(inlined.most_common),
         "subtract": _counting(-1),
-        "total": _inlined(inlined.total),
+        "total": inlined_call(inlined.total),
         "update": _counting(1),
     },
     frozenset: _SET_QUERIES,
@@ -246,17 +217,17 @@ _METHODS: dict[type, dict[str, Callable[..., Value]]] = {
         "update": _each(inlined.union_update),
     },
     deque: {
-        "append": lambda flow, ref, item, /: push(flow, ref, item),
-        "appendleft": lambda flow, ref, item, /: push(flow, ref, item, is_left=True),
+        "append": lambda flow, ref, item, /: keyed.push(flow, ref, item),
+        "appendleft": lambda flow, ref, item, /: keyed.push(flow, ref, item, is_left=True),
         "clear": lambda flow, ref, /: _as_list(flow, "clear", ref),
-        "count": _inlined(prelude.count),
-        "extend": lambda flow, ref, more, /: lists.of_lists("extend")(flow, ref, more),
-        "extendleft": _inlined(inlined.extendleft),
-        "index": _inlined(prelude.index),
+        "count": inlined_call(prelude.count),
+        "extend": lambda flow, ref, more, /: lists.METHODS["extend"](flow, ref, more),
+        "extendleft": inlined_call(inlined.extendleft),
+        "index": inlined_call(prelude.index),
         "insert": _insert,
         "pop": lambda flow, ref, /: _as_list(flow, "pop", ref),
         "popleft": lambda flow, ref, /: _as_list(flow, "pop", ref, ZERO),
-        "remove": _inlined(inlined.remove),
+        "remove": inlined_call(inlined.remove),
         "reverse": lambda flow, ref, /: _as_list(flow, "reverse", ref),
         "rotate": lambda flow, ref, steps=ONE, /: _rotate(flow, ref, steps),
     },
@@ -264,30 +235,62 @@ _METHODS: dict[type, dict[str, Callable[..., Value]]] = {
 
 
 def _rotate(flow: Flow, ref: Ref, steps: Value) -> Value:
-    calls.inline(flow, inlined.rotate, [ref, numbers.as_index(flow, steps)])
+    flow.inline(inlined.rotate, [ref, numbers.as_index(flow, steps)])
     keyed.note_resize(flow, ref, integers.compare(flow, "Gt", sequences.length(flow, ref), ONE))
     return NONE
 
 
-def has_methods(subject: Value, name: str) -> bool:
-    """Returns whether `call` compiles this method. `methods.py` reads a constant dict by comparisons."""
-    is_constant_dict = isinstance(subject, Static) and type(subject.obj) is dict
-    return bool(builders.kind(subject)) and not (is_constant_dict and name in ("get", "items", "keys", "values"))
+def _constant_entries(flow: Flow, table: Static) -> list[tuple[Value, Value]]:
+    if type(table.obj) is not dict:
+        flow.refuse(f"{type(table.obj).__name__} is not supported; use a plain dict")
+    flow.spend(len(table.obj) // 2)
+    return [(constants.lift(flow, key), constants.lift(flow, value)) for key, value in table.obj.items()]
+
+
+def _constant_get(flow: Flow, table: Static, key: Value, default: Value = NONE, /) -> Value:
+    return sequences.lookup(flow, key, _constant_entries(flow, table), lambda: default)
+
+
+# A constant dict is read by comparisons, without memory.
+_CONSTANT_DICT: dict[str, Implementation] = {
+    "get": _constant_get,
+    "items": lambda flow, table, /: constants.lift(flow, tuple(table.obj.items())),
+    "keys": lambda flow, table, /: constants.lift(flow, tuple(table.obj)),
+    "values": lambda flow, table, /: constants.lift(flow, tuple(table.obj.values())),
+}
+
+
+def methods(subject: Value) -> dict[str, Implementation]:
+    return {**_METHODS[cast(type, builders.kind(subject))], "copy": lambda flow, it, /: builders.copy_of(flow, it)}
 
 
 def call(flow: Flow, subject: Value, name: str, arguments: list[Value], keywords: dict[str, Value]) -> Value:
-    known = {**_METHODS[cast(type, builders.kind(subject))], "copy": lambda flow, it, /: builders.copy_of(flow, it)}
-    if name not in known:
-        flow.refuse(f"a handler cannot call `{name}` on {kind_name(subject)}; it can call {', '.join(sorted(known))}")
-    if name not in (*_SET_QUERIES, "copy"):
+    if isinstance(subject, Static) and type(subject.obj) is dict and name in _CONSTANT_DICT:
+        return invoke(flow, _CONSTANT_DICT[name], name, [subject, *arguments], keywords)
+    if name in methods(subject) and name not in (*_SET_QUERIES, "copy"):
         subject = builders.in_memory(flow, subject)
-    return calls.invoke(flow, known[name], name, [subject, *arguments], keywords)
+    return call_listed(flow, subject, name, arguments, keywords)
+
+
+def subscript(flow: Flow, subject: Value, index: Value) -> Value | None:
+    if is_slice(index):
+        return None
+    if isinstance(subject, Static) and isinstance(subject.obj, dict):
+        entries = _constant_entries(flow, subject)
+        return sequences.lookup(flow, index, entries, lambda: flow.fault("out_of_bounds", KeyError))
+    return keyed.find_for_reading(flow, subject, index)[1] if builders.is_dict(subject) else None
+
+
+def assign_item(flow: Flow, subject: Value, key: Value, value: Value) -> bool:
+    if builders.is_dict(subject):
+        keyed.put(flow, subject, key, value)
+    return builders.is_dict(subject)
 
 
 def attribute(flow: Flow, subject: Value, name: str) -> Value:
     """Compiles an attribute of a container. A method, as in `max(d, key=d.get)`, can only be a key function."""
     if builders.kind(subject) is deque and name == "maxlen":
-        return expressions.lift(flow, builders.example(subject).maxlen)
+        return constants.lift(flow, builders.example(subject).maxlen)
     if name not in _METHODS[cast(type, builders.kind(subject))]:
         flow.refuse(f"{kind_name(subject)} has no attribute `{name}` that a handler can read; call one of its methods")
     return Lazy("method", (subject,), name)
@@ -299,14 +302,15 @@ def refuse_constant(flow: Flow, value: Value) -> None:
         flow.refuse(f"this {kind_name(value)} is a constant; to change a copy, {builders.capacity_advice(value.obj)}")
 
 
-def delete(flow: Flow, subject: Value, index: Value) -> Value:
-    """Compiles `del subject[index]`."""
+def delete_item(flow: Flow, subject: Value, index: Value) -> bool:
     refuse_constant(flow, subject)
     if builders.is_dict(subject):
-        return (_discard if builders.kind(subject) is Counter else _remove)(flow, subject, index)
-    if not builders.is_deque(subject):
+        (_discard if builders.kind(subject) is Counter else _remove)(flow, subject, index)
+    elif builders.is_deque(subject):
+        _as_list(flow, "pop", cast(Ref, subject), index)
+    else:
         flow.refuse("a set has no indices; write `remove` or `discard`")
-    return _as_list(flow, "pop", cast(Ref, subject), index)
+    return True
 
 
 _SET_OPERATORS = {
@@ -338,48 +342,55 @@ def _operator(name: str, a: Value, b: Value) -> tuple[Callable[..., Any], Callab
 def binary(flow: Flow, name: str, a: Value, b: Value) -> Value | None:
     """Compiles an operator of containers. Returns None if there is none for these operands."""
     functions = _operator(name, a, b)
-    return functions and calls.inline(flow, functions[0], [a, b])
+    return functions and flow.inline(functions[0], [a, b])
 
 
 def unary(flow: Flow, name: str, value: Value) -> Value | None:
     """Compiles `+counter` and `-counter`. Returns None for any other operator or operand."""
     if builders.kind(value) is not Counter or name not in ("UAdd", "USub"):
         return None
-    return calls.inline(flow, inlined.counter_signed, [value, integer(1 if name == "UAdd" else -1)])
+    return flow.inline(inlined.counter_signed, [value, integer(1 if name == "UAdd" else -1)])
 
 
 def in_place(flow: Flow, name: str, subject: Value, other: Value) -> bool:
-    """Compiles an augmented assignment that changes a container. Returns False if the subject is none."""
-    if builders.kind(subject) in (None, frozenset):
+    """Compiles an augmented assignment that changes a container. A frozenset gets a new value instead."""
+    if builders.kind(subject) is frozenset:
         return False
     refuse_constant(flow, subject)
-    other = expressions.unwrap(flow, other)
+    other = unwrap(flow, other)
     functions = _operator(name, subject, subject if builders.is_deque(subject) else other)
     if functions is None:
         flow.refuse(
             f"`{numbers.SYMBOLS[name]}=` is not supported for {kind_name(subject)} and {kind_name(other)}; write a loop"
         )
-    calls.inline(flow, functions[1], [subject, other])
+    flow.inline(functions[1], [subject, other])
     return True
 
 
-def augmented_entry(flow: Flow, ref: Ref, key: Value, stmt: ast.AugAssign) -> None:
+def update_item(flow: Flow, ref: Ref, key: Value, name: str, right: Callable[[], Value]) -> bool:
     """Compiles a statement such as `d[key] += value`, with one search unless the right side has effects."""
+    if not builders.is_dict(ref):
+        return False
     at, old = keyed.find_for_reading(flow, ref, key)
     pinned, effects = flow.pin(Items((ref, old))), flow.effects
-    right = expressions.evaluate(flow, stmt.value)
+    operand = right()
     owner, old = cast(Items, flow.unpin(pinned)).parts
     known = at if flow.effects == effects else None
-    new = statements.augmented(flow, type(stmt.op).__name__, old, right)
+    new = operators.augmented(flow, name, old, operand)
     if new is not None:
         keyed.put(flow, cast(Ref, owner), key, new, known)
     elif known is None:
         # CPython stores the changed object again, which matters only if the right side has removed its key.
         keyed.present(flow, cast(Ref, owner), keyed.position(flow, cast(Ref, owner), key))
+    return True
 
 
 def contains(flow: Flow, item: Value, container: Value) -> Bool | None:
     """Compiles `in` for a dict, its keys or a set. Returns None for any other container."""
+    if isinstance(container, Static) and isinstance(constant := container.obj, dict | set | frozenset):
+        flow.spend(len(constant))
+        members = tuple(constant if isinstance(constant, dict) else sorted(constant, key=repr))
+        return comparisons.contains(flow, item, constants.lift(flow, members))
     if isinstance(container, Lazy) and container.kind == "dict_keys":
         container = container.parts[0]
     is_keyed = isinstance(container, Ref) and isinstance(container.ty, KeyedType)
@@ -402,7 +413,7 @@ def equal(flow: Flow, a: Value, b: Value) -> Bool | None:
         flow.refuse(f"{kind_name(a)} and {kind_name(b)} cannot be compared; make both sets or lists")
     else:
         return FALSE
-    return as_bool(calls.inline(flow, function, [a, b]))
+    return as_bool(flow.inline(function, [a, b]))
 
 
 def ordered(flow: Flow, name: str, a: Value, b: Value) -> Bool | None:
@@ -413,4 +424,4 @@ def ordered(flow: Flow, name: str, a: Value, b: Value) -> Bool | None:
         function = inlined.is_subset if name.endswith("e") else inlined.is_proper_subset
     else:
         return None
-    return as_bool(calls.inline(flow, function, [a, b] if name.startswith("L") else [b, a]))
+    return as_bool(flow.inline(function, [a, b] if name.startswith("L") else [b, a]))

@@ -1,4 +1,4 @@
-"""The primitives of dicts and sets: search, insertion and removal in their vectors, and iteration.
+"""The primitives of containers: search, insertion and removal in their vectors, and iteration.
 
 A search is linear. A dict appends each new entry, and a set keeps its members sorted.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NoReturn, cast
+from typing import Any, NoReturn, cast
 
 from ...._layouts.composites import DictType, KeyedType, OptionalType, SetType
 from ...._layouts.types import (
@@ -27,7 +27,8 @@ from ...._layouts.types import (
     within,
 )
 from ...core import aliases, comparisons, integers, numbers, packing, places, sequences, shared_lists
-from ...core.integers import ZERO
+from ...core.flow import Flow, Key, Label
+from ...core.integers import ONE, ZERO
 from ...core.ir import Const, Local, LocalId, Operand, const
 from ...core.values import (
     FALSE,
@@ -49,9 +50,7 @@ from ...core.values import (
     map_refs,
     refs,
 )
-
-if TYPE_CHECKING:
-    from ...core.flow import Flow, Key, Label
+from .. import lists
 
 VIEWS = ("dict_keys", "dict_values", "dict_items")
 ORDER = "a set's order in CPython cannot be reproduced; write `sorted(...)` around the set"
@@ -317,6 +316,29 @@ def clear(flow: Flow, ref: Ref, /) -> Value:
     return NONE
 
 
+def push(flow: Flow, ref: Ref, item: Value, /, *, is_left: bool = False) -> Value:
+    """Compiles a deque's `append` or `appendleft`. One that has reached its `maxlen` loses the other end."""
+    ty = cast(DequeType, lists.before_growth(flow, ref).ty)
+    stored = places.to_store(flow, item, ref, ty.element)
+    if is_left or ty.has_maxlen:
+        aliases.before_overwrite(flow, ref.root, (*ref.steps, Int(None, 0, U64.hi)))
+
+    def drop() -> Value:
+        places.list_op(flow, ref, "Remove", const(USIZE, ty.capacity - 1 if is_left else 0))
+        return NONE
+
+    flow.branch(is_at_maxlen(flow, ref), drop, lambda: NONE)
+    at = ZERO if is_left else sequences.length(flow, ref)
+    places.list_op(flow, ref, "Insert", integers.operand(flow, at, USIZE), stored)
+    note_resize(flow, ref)
+    return NONE
+
+
+def is_at_maxlen(flow: Flow, ref: Ref) -> Bool:
+    ty = cast(DequeType, ref.ty)
+    return integers.compare(flow, "Eq", sequences.length(flow, ref), integer(ty.capacity)) if ty.has_maxlen else FALSE
+
+
 def check_message(flow: Flow, ref: Ref) -> None:
     """Emits a fault for a message with a key twice in a dict or set, which a sender in another language could make."""
     if not any(isinstance(it, KeyedType) for it in within(ref.ty)):
@@ -349,25 +371,29 @@ def _iterated(value: Value) -> Iterator[Ref]:
         yield value
 
 
-def watch(flow: Flow, pinned: Key) -> None:
-    """Call this before a loop over a pinned value. CPython raises if a container is resized before the next step."""
-    if any(_iterated(flow.variables[pinned])):
-        flow.variables[pinned[0], _RESIZED] = FALSE
-        if flow.catches(RuntimeError):
-            flow.variables[pinned[0], _AT_LAST] = FALSE
+def loop(flow: Flow, pinned: Key, size: Int, body: Callable[[Int], None]) -> bool:
+    """Compiles a loop over a pinned value with a container in it. CPython raises if that is resized between two steps."""
+    if not any(_iterated(flow.variables[pinned])):
+        return False
+    resized, at_last = (pinned[0], _RESIZED), (pinned[0], _AT_LAST)
+    flow.variables[resized] = FALSE
+    if flow.catches(RuntimeError):
+        flow.variables[at_last] = FALSE
 
+    def end() -> Int:
+        flow.branch(as_bool(flow.variables[resized]), lambda: _fail_resized(flow, pinned, size), lambda: NONE)
+        return sequences.length(flow, flow.usable(flow.variables[pinned]))
 
-def note_step(flow: Flow, pinned: Key, at: Int, size: Int) -> None:
-    if (pinned[0], _AT_LAST) in flow.variables:
-        is_last = integers.compare(flow, "Eq", integers.binary(flow, "Add", at, integers.ONE), size)
-        flow.variables[pinned[0], _AT_LAST] = is_last
+    def step(at: Int) -> None:
+        if at_last in flow.variables:
+            is_last = integers.compare(flow, "Eq", integers.binary(flow, "Add", at, ONE), size)
+            flow.variables[at_last] = is_last
+        body(at)
 
-
-def watched(flow: Flow, pinned: Key, size: Int) -> Value:
-    """Returns the pinned value for the loop's next step, with a fault if it was resized. It began with this size."""
-    if (is_resized := flow.variables.get((pinned[0], _RESIZED))) is not None:
-        flow.branch(as_bool(is_resized), lambda: _fail_resized(flow, pinned, size), lambda: NONE)
-    return flow.usable(flow.variables[pinned])
+    sequences.counted_loop(flow, end, size.hi, step)
+    flow.variables.pop(resized, None)
+    flow.variables.pop(at_last, None)
+    return True
 
 
 def _fail_resized(flow: Flow, pinned: Key, size: Int) -> NoReturn:
@@ -386,11 +412,6 @@ def _fail_resized(flow: Flow, pinned: Key, size: Int) -> NoReturn:
             raises = comparisons.logical_and(flow, raises, flow.negation(as_bool(is_last)))
         flow.fault_if(raises, "out_of_bounds", RuntimeError)
     flow.fault("out_of_bounds")
-
-
-def unwatch(flow: Flow, pinned: Key) -> None:
-    flow.variables.pop((pinned[0], _RESIZED), None)
-    flow.variables.pop((pinned[0], _AT_LAST), None)
 
 
 def note_resize(flow: Flow, ref: Ref, holds: Bool = TRUE) -> None:

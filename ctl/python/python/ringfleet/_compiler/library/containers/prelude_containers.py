@@ -1,4 +1,4 @@
-"""The methods and operators of containers that are written in the Python subset of handlers, as in `prelude.py`."""
+"""The methods and operators of containers that are written in the Python subset of handlers, as in `prelude`."""
 
 import math
 from datetime import datetime

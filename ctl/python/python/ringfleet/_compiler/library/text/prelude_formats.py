@@ -1,16 +1,13 @@
-"""The text of numbers and times, in the Python subset of handlers, as in `prelude.py`."""
+"""The text of numbers, in the Python subset of handlers, as in `prelude`."""
 
 import math
 from typing import Any
 
 from ...prelude import Unsupported, byte_count
-from ..times.prelude_times import is_date, parts
 from .prelude_strings import buffer, push
 
 # The digits of the largest `i64`.
 DIGITS_MAX = 19
-# How much of `HH:MM:SS.ffffff` each `timespec` keeps.
-CLOCK_SIZES = {"hours": 2, "minutes": 5, "seconds": 8, "milliseconds": 12, "microseconds": 15}
 
 
 def digits(number: int, least: int, most: int) -> Any:
@@ -63,27 +60,3 @@ def interpolated(template: str, texts: Any) -> Any:
     if used < len(texts):
         raise TypeError
     return result
-
-
-def date_isoformat(day: Any, /) -> Any:
-    return f"{day.year:04}-{day.month:02}-{day.day:02}"
-
-
-def isoformat(time: Any, /, sep: str = "T", timespec: str = "auto") -> Any:
-    if len(sep) != 1:
-        raise TypeError
-    if timespec == "auto":
-        size = 15 if time.microsecond else 8
-    elif timespec in CLOCK_SIZES:
-        size = CLOCK_SIZES[timespec]
-    else:
-        raise ValueError
-    clock = f"{time.hour:02}:{time.minute:02}:{time.second:02}.{time.microsecond:06}"[:size]
-    _, offset, is_naive = parts(time, "datetime")
-    minutes, seconds = divmod(abs(offset), 60)
-    zone = f"{'-' if offset < 0 else '+'}{minutes // 60:02}:{minutes % 60:02}:{seconds:02}"
-    return date_isoformat(time) + sep + clock + zone[: 0 if is_naive else 9 if seconds else 6]
-
-
-def time_text(time: Any) -> Any:
-    return date_isoformat(time) if is_date(time) else isoformat(time, " ")

@@ -1,4 +1,4 @@
-"""The methods of strings, in the Python subset of handlers, as in `prelude.py`.
+"""The methods of strings, in the Python subset of handlers, as in `prelude`.
 
 `strings.py` converts each argument of a method by its annotation.
 """

@@ -1,4 +1,4 @@
-"""Indices, slices and methods of strings. They count bytes, so they fault on text that is not ASCII."""
+"""Comparisons, indices, slices and methods of strings. Positions count bytes, so they fault unless text is ASCII."""
 
 from __future__ import annotations
 
@@ -6,22 +6,37 @@ import inspect
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
-from ...._actors.decorators import key_hash
 from ...._layouts.key_types import text_hash
-from ...._layouts.types import BOOL, U8, USIZE, ListType, TextType
-from ...core import integers, numbers, places, sequences
+from ...._layouts.types import BOOL, I8, U8, USIZE, ListType, TextType
+from ... import prelude
+from ...core import comparisons, constants, integers, numbers, places, sequences, subscripts
+from ...core.flow import Flow
+from ...core.frames import Consumer
 from ...core.integers import ONE, ZERO
 from ...core.ir import Local, LocalId, const, place_of, zeroes
-from ...core.values import FALSE, NONE, TRUE, Bool, EnumMember, Int, Items, Lazy, Maybe, Text, Value, integer, kind_name
-from ...syntax import calls, expressions
-from .. import keys
-from ..containers import builders
+from ...core.optionals import unwrap, with_each_none
+from ...core.values import (
+    FALSE,
+    NONE,
+    TRUE,
+    Bool,
+    EnumMember,
+    Int,
+    Items,
+    Lazy,
+    Maybe,
+    Text,
+    Value,
+    boolean,
+    floating,
+    integer,
+    is_slice,
+    kind_name,
+)
+from ...syntax import calls
 from . import prelude_strings as inlined
-
-if TYPE_CHECKING:
-    from ...core.flow import Flow
 
 # The longest result of `replace` and `join`.
 _BYTES_MAX = 4096
@@ -30,12 +45,63 @@ _SPLIT_BYTES, _PARTS_LEAST = 8192, 16
 
 
 def as_text(flow: Flow, value: Value) -> Text:
-    value = expressions.unwrap(flow, value)
+    value = unwrap(flow, value)
     if isinstance(value, EnumMember) and issubclass(value.ty.cls, str):
-        value = expressions.member_value(flow, value)
+        value = constants.member_value(flow, value)
     if not isinstance(value, Text):
         flow.refuse(f"a string is needed here, not {kind_name(value)}; pass a string, such as an f-string")
     return value
+
+
+def text_bytes(flow: Flow, text: Text) -> Int:
+    return (
+        sequences.stored_length(flow, place_of(text.op), text.capacity)
+        if isinstance(text.op, Local)
+        else integer(len(text.known.encode()))
+    )
+
+
+def text_byte(flow: Flow, text: Text, at: Int) -> Int:
+    local = text.op if isinstance(text.op, Local) else flow.assign(Local(text.op.ty), {"Use": text.op})
+    place = {"root": LocalId(local), "steps": [{"Index": integers.operand(flow, at, USIZE)}]}
+    return Int(flow.assign(Local(U8), {"Load": place}), 0, U8.hi)
+
+
+def _query(flow: Flow, op: str, a: Text, b: Text) -> Local:
+    """Emits `Compare`, `Contains`, `StartsWith` or `EndsWith` on two strings, and returns the result's local."""
+    result = Local(I8 if op == "Compare" else BOOL)
+    on = a.op if isinstance(a.op, Local) else flow.assign(Local(a.op.ty), {"Use": a.op})
+    flow.emit({"Bounded": {"op": op, "on": place_of(on), "args": [b.op], "to": LocalId(result)}})
+    return result
+
+
+def compare(flow: Flow, name: str, a: Value, b: Value) -> Bool | None:
+    """Compares two strings. Returns None for any other operands."""
+    if not isinstance(a, Text) or not isinstance(b, Text):
+        return None
+    if a.known is not None and b.known is not None:
+        return boolean(integers.COMPARISONS[name](a.known, b.known))
+    return integers.compare(flow, name, Int(_query(flow, "Compare", a, b), -1, 1), ZERO)
+
+
+def contains(flow: Flow, item: Value, text: Text) -> Bool:
+    if not isinstance(part := unwrap(flow, item, TypeError), Text):
+        flow.refuse(f"a string can contain only a string, not {kind_name(part)}; write a string before `in`")
+    return Bool(_query(flow, "Contains", text, part))
+
+
+def _affix(op: str) -> Callable[..., Value]:
+    """Returns the implementation of `startswith` or `endswith`."""
+
+    def test(flow: Flow, text: Text, affix: Value, /) -> Value:
+        found = FALSE
+        for part in affix.parts if isinstance(affix, Items) and affix.kind == "tuple" else [affix]:
+            if not isinstance(part, Text):
+                flow.refuse(f"a string is needed here, not {kind_name(part)}; pass a string, or a tuple of strings")
+            found = comparisons.logical_or(flow, found, Bool(_query(flow, op, text, part)))
+        return found
+
+    return test
 
 
 def hashed(flow: Flow, value: Value) -> Value:
@@ -44,14 +110,14 @@ def hashed(flow: Flow, value: Value) -> Value:
     if not isinstance(inner, Text) and not (isinstance(inner, EnumMember) and issubclass(inner.ty.cls, str)):
         return value
     text = as_text(flow, value)
-    return calls.inline(flow, inlined.fnv1a, [text]) if text.known is None else integer(text_hash(text.known))
+    return flow.inline(inlined.fnv1a, [text]) if text.known is None else integer(text_hash(text.known))
 
 
 def characters(flow: Flow, text: Text) -> Lazy:
     """Returns a string as a sequence, whose parts are the text and its length."""
     if text.known is not None and text.known.isascii():
         return Lazy("characters", (text, integer(len(text.known))))
-    return Lazy("characters", (text, calls.inline(flow, inlined.ascii_length, [text])))
+    return Lazy("characters", (text, flow.inline(inlined.ascii_length, [text])))
 
 
 def _built(flow: Flow, count: Int, byte: Callable[[Int], Value]) -> Text:
@@ -76,32 +142,34 @@ def _built(flow: Flow, count: Int, byte: Callable[[Int], Value]) -> Text:
 def character(flow: Flow, sequence: Lazy, at: Int) -> Value:
     text = cast(Text, sequence.parts[0])
     if text.known is not None and at.known is not None and 0 <= at.known < len(text.known):
-        return expressions.lift(flow, text.known[at.known])
-    return _built(flow, ONE, lambda _: sequences.text_byte(flow, text, at))
+        return constants.lift(flow, text.known[at.known])
+    return _built(flow, ONE, lambda _: text_byte(flow, text, at))
 
 
 def subscript(flow: Flow, text: Text, index: Value) -> Value:
+    if is_slice(index):
+        sequence = characters(flow, text)
+        return _picked(flow, text, subscripts.slice_indices(flow, sequences.length(flow, sequence), index))
     at = numbers.as_index(flow, index)
-    return calls.inline(flow, inlined.character_at, [characters(flow, text), at])
+    return flow.inline(inlined.character_at, [characters(flow, text), at])
 
 
-def picked(flow: Flow, sequence: Lazy, indices: Lazy) -> Value:
+def _picked(flow: Flow, text: Text, indices: Lazy) -> Value:
     """Returns the text of the characters at a range of indices."""
-    text = cast(Text, sequence.parts[0])
     start, count, step, _ = (numbers.as_int(flow, it) for it in indices.parts)
     if None not in (text.known, start.known, count.known):
-        return expressions.lift(flow, "".join(text.known[start.lo + at * step.lo] for at in range(count.lo)))
+        return constants.lift(flow, "".join(text.known[start.lo + at * step.lo] for at in range(count.lo)))
     return _built(
         flow,
         integers.narrowed(count, 0, text.capacity),
-        lambda at: sequences.text_byte(flow, text, numbers.as_int(flow, sequences.element(flow, indices, at))),
+        lambda at: text_byte(flow, text, numbers.as_int(flow, sequences.element(flow, indices, at))),
     )
 
 
 def _substring(flow: Flow, text: Text, start: Int, end: Int) -> Value:
     start, end = (integers.narrowed(it, 0, text.capacity) for it in (start, end))
     count = integers.narrowed(integers.binary(flow, "Sub", end, start), 0, text.capacity)
-    return _built(flow, count, lambda at: sequences.text_byte(flow, text, integers.binary(flow, "Add", start, at)))
+    return _built(flow, count, lambda at: text_byte(flow, text, integers.binary(flow, "Add", start, at)))
 
 
 def _mapped(flow: Flow, text: Text, function: Value) -> Value:
@@ -127,12 +195,12 @@ def _parts_list(flow: Flow, text: Text, maxsplit: Int) -> Value:
 
 
 def _join(flow: Flow, separator: Text, items: Value, /) -> Value:
-    def produce(add: Callable[[Value], object]) -> None:
+    def produce(add: Consumer) -> None:
         sequences.iterate(flow, items, lambda it: add(as_text(flow, it)))
 
-    found, most = builders.survey(flow, produce)
+    found, most = sequences.survey(flow, produce)
     widest = max((cast(Text, it).capacity for it in found), default=0)
-    result = _buffer(flow, integer(most * (widest + sequences.text_bytes(flow, separator).hi)))
+    result = _buffer(flow, integer(most * (widest + text_bytes(flow, separator).hi)))
     is_later = flow.assign(Local(BOOL), {"Use": FALSE.op})
 
     def add(item: Value) -> None:
@@ -152,7 +220,7 @@ def _method(name: str, function: Callable[..., Any]) -> Callable[..., Value]:
         if value == NONE and annotation not in (str, int):
             return value
         if annotation in (str, int):
-            value = expressions.unwrap(flow, value, TypeError)
+            value = unwrap(flow, value, TypeError)
         elif isinstance(value, Maybe):
             return replace(value, value=typed(flow, value.value, annotation))
         return as_text(flow, value) if annotation in (str, str | None) else numbers.as_int(flow, value)
@@ -161,16 +229,16 @@ def _method(name: str, function: Callable[..., Any]) -> Callable[..., Value]:
         known = [getattr(it, "known", None) for it in arguments]
         if not keywords and None not in known:
             with suppress(TypeError, ValueError, OverflowError):
-                result = expressions.lift(flow, getattr(str, name)(*known))
+                result = constants.lift(flow, getattr(str, name)(*known))
                 return Items(result.parts, "list") if kind_name(result) == "list" else result  # type: ignore[union-attr]
         given = [typed(flow, *it) for it in zip(arguments, wanted, strict=False)] + list(arguments[len(wanted) :])
         named = {key: typed(flow, it, function.__annotations__.get(key)) for key, it in keywords.items()}
 
         def call(*values: Value) -> Value:
             by_name = dict(zip(named, values[len(given) :], strict=True))
-            return calls.inline(flow, function, list(values[: len(given)]), by_name)
+            return flow.inline(function, list(values[: len(given)]), by_name)
 
-        return expressions.with_each_none(flow, [*given, *named.values()], call)
+        return with_each_none(flow, [*given, *named.values()], call)
 
     return method
 
@@ -178,15 +246,20 @@ def _method(name: str, function: Callable[..., Any]) -> Callable[..., Value]:
 _NAMES = """capitalize casefold center count find index isalnum isalpha isascii isdecimal isdigit islower isnumeric
 isspace isupper ljust lower lstrip partition removeprefix removesuffix replace rfind rindex rjust rpartition rsplit rstrip
 split strip swapcase title upper zfill"""
-METHODS = {**{name: _method(name, getattr(inlined, name)) for name in _NAMES.split()}, "join": _join}
+METHODS = {
+    **{name: _method(name, getattr(inlined, name)) for name in _NAMES.split()},
+    "endswith": _affix("EndsWith"),
+    "join": _join,
+    "startswith": _affix("StartsWith"),
+}
 
-_FUNCTIONS: dict[int, Callable[..., Value]] = {
-    id(ord): lambda flow, text, /: calls.inline(
-        flow, inlined.code, [as_text(flow, expressions.unwrap(flow, text, TypeError))]
-    ),
-    id(key_hash): lambda flow, key, actor=NONE, /: keys.key_hash(flow, key, actor),
+# By the `id` of the builtin or intrinsic.
+FUNCTIONS: dict[int, Callable[..., Value]] = {
+    id(ord): lambda flow, text, /: flow.inline(inlined.code, [as_text(flow, unwrap(flow, text, TypeError))]),
+    id(prelude.byte_at): text_byte,
+    id(prelude.byte_count): text_bytes,
     id(inlined.buffer): _buffer,
-    id(inlined.element): lambda flow, sequence, at: character(flow, sequence, at),
+    id(inlined.element): character,
     id(inlined.mapped): _mapped,
     id(inlined.parts_list): _parts_list,
     id(inlined.push): _push,
@@ -194,10 +267,11 @@ _FUNCTIONS: dict[int, Callable[..., Value]] = {
 }
 
 
-def find(it: object) -> Callable[..., Value] | None:
-    """Returns the function that compiles a call of this builtin or intrinsic, or None."""
-    return _FUNCTIONS.get(id(it))
+def length(flow: Flow, text: Text) -> Value:
+    return flow.inline(prelude.characters, [text]) if text.known is None else integer(len(text.known))
 
 
-def to_int(flow: Flow, text: Text) -> Value:
-    return calls.inline(flow, inlined.parsed_int, [text])
+def to_float(flow: Flow, text: Text) -> Value:
+    with suppress(TypeError, ValueError):
+        return floating(float(text.known))
+    return flow.inline(inlined.parsed_float, [text])

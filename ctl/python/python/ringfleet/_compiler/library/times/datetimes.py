@@ -3,47 +3,66 @@
 from __future__ import annotations
 
 import functools
+import re
 from collections.abc import Callable
 from datetime import date, datetime, timedelta, timezone
 from datetime import time as time_of_day
 from types import BuiltinFunctionType, FunctionType
-from typing import TYPE_CHECKING, Any, NoReturn, cast
+from typing import Any, NoReturn, cast
 
 from ...._layouts.composites import SECOND, TIMES, TimeType
 from ...._layouts.containers import checked
-from ...core import comparisons, integers, numbers
+from ...._layouts.types import Layout
+from ...core import comparisons, constants, integers, numbers, places
+from ...core.flow import Flow
+from ...core.optionals import unwrap
 from ...core.values import (
     FALSE,
     NONE,
     Bool,
+    Compound,
     Float,
     Int,
     IntOrFloat,
-    IsoDate,
     Items,
     Maybe,
+    Ref,
     Text,
-    Time,
     Value,
     as_bool,
     boolean,
     integer,
     kind_name,
+    plain,
+    text,
 )
-from ...syntax import calls, expressions
-from ..arrays import numpy_values
-from ..text import formats, prelude_formats, strings
+from ..text import formats, strings
 from . import prelude_times as inlined
-
-if TYPE_CHECKING:
-    from ...core.flow import Flow
 
 _LOCAL = "the local time zone of a node is unknown"
 _NOW = "write `datetime.fromtimestamp(ctx.now_ms() / 1000, timezone.utc)`, or send the time in the message"
 _FIELDS = ("year", "month", "day", "hour", "minute", "second", "microsecond")
 
 
-def lift(it: object) -> Time | None:
+_DATE_CODES = {"%Y": ("year", 4), "%y": ("year", 2), "%m": ("month", 2), "%d": ("day", 2)}
+_CLOCK_CODES = {"%H": ("hour", 2), "%M": ("minute", 2), "%S": ("second", 2), "%f": ("microsecond", 6)}
+
+
+class Time(Compound):
+    """A datetime, date, time, timedelta or timezone, as the integers that `prelude_times.py` describes."""
+
+    @property
+    def layout(self) -> Layout | None:
+        return TIMES.get(self.kind)
+
+
+class IsoDate(Items):
+    """The named tuple that `isocalendar` returns."""
+
+    FIELDS = ("year", "week", "weekday")
+
+
+def lift(flow: Flow, it: object) -> Time | None:
     """Returns the value of a constant time or fixed zone, or None for any other object."""
     if type(it) is timezone and not (offset := it.utcoffset(None)) % SECOND:
         return Time("timezone", (integer(offset // SECOND),))
@@ -60,24 +79,27 @@ def lift(it: object) -> Time | None:
     return Time(ty.cls.__name__, tuple(boolean(part) if type(part) is bool else integer(part) for part in parts))
 
 
-def loaded(flow: Flow, ty: TimeType, parts: list[Value]) -> Value:
-    """Returns the time with these stored fields. It faults for numbers that are no time, which another sender may write."""
+def loaded(flow: Flow, ref: Ref) -> Value | None:
+    """Returns the time in this memory. It faults for numbers that are no time, which another sender may write."""
+    if not isinstance(ty := ref.ty, TimeType):
+        return None
+    parts = [places.read(flow, ref, name) for name in ty.fields]
     if ty.cls is timedelta:
         return Time("timedelta", tuple(parts))
     with flow.uncaught():
-        return calls.inline(flow, inlined.stored_datetime if ty.cls is datetime else inlined.new_date, parts)
+        return flow.inline(inlined.stored_datetime if ty.cls is datetime else inlined.new_date, parts)
 
 
 def _inlined(function: Callable[..., Any]) -> Callable[..., Value]:
     def call(flow: Flow, *arguments: Value, **keywords: Value) -> Value:
-        named = {name: numpy_values.plain(it) for name, it in keywords.items()}
-        return calls.inline(flow, function, [numpy_values.plain(it) for it in arguments], named)
+        named = {name: plain(it) for name, it in keywords.items()}
+        return flow.inline(function, [plain(it) for it in arguments], named)
 
     return call
 
 
 def _nth(function: Callable[..., Any], at: int) -> Callable[..., Value]:
-    return lambda flow, time: cast(Items, calls.inline(flow, function, [time])).parts[at]
+    return lambda flow, time: cast(Items, flow.inline(function, [time])).parts[at]
 
 
 def _tzinfo(flow: Flow, time: Time) -> Value:
@@ -104,25 +126,51 @@ def attribute(flow: Flow, time: Time, name: str) -> Value:
 
 
 def _replace(flow: Flow, time: Time, /, **changes: Value) -> Value:
-    old = cast(Items, calls.inline(flow, inlined.calendar, [time])).parts
+    old = cast(Items, flow.inline(inlined.calendar, [time])).parts
     names = [name for name in _ATTRIBUTES[time.kind] if name not in (*_FIELDS[:3], *changes)]
     kept = dict(zip(_FIELDS, old, strict=False)) | {name: attribute(flow, time, name) for name in names}
-    return calls.inline(flow, inlined.date if time.kind == "date" else inlined.datetime, [], kept | changes)
+    return flow.inline(inlined.date if time.kind == "date" else inlined.datetime, [], kept | changes)
+
+
+def _strftime(flow: Flow, time: Time, template: Value, /) -> Value:
+    known = strings.as_text(flow, template).known
+    pieces = re.split("(%.?)", known or "")
+    codes = {**_DATE_CODES, **(_CLOCK_CODES if time.kind == "datetime" else {})}
+    if known is None or not known.isprintable() or not {*pieces[1::2]} <= {*codes, "%%"}:
+        flow.refuse(f"a time's format is a constant with numbers only; write one of {', '.join(codes)}")
+
+    def field(code: str) -> Value:
+        if code == "%%":
+            return text("%")
+        name, width = codes[code]
+        number = numbers.as_int(flow, attribute(flow, time, name))
+        if code == "%Y":
+            # Whether a shorter year gets zeroes depends on the platform.
+            flow.fault_if(integers.compare(flow, "Lt", number, integer(1000)), "out_of_bounds")
+        return formats.formatted(flow, integers.binary(flow, "Mod", number, integer(10**width)), f"0{width}d")
+
+    return formats.concatenated(flow, [field(it) if at % 2 else text(it) for at, it in enumerate(pieces)])
+
+
+def formatted(flow: Flow, time: Time, spec: str | None) -> Value | None:
+    if time.kind not in ("date", "datetime"):
+        return None
+    return _strftime(flow, time, text(spec)) if spec else flow.inline(inlined.time_text, [time])
 
 
 _DATE: dict[str, Callable[..., Value]] = {
     **{name: _inlined(getattr(inlined, name)) for name in ("isoweekday", "toordinal", "weekday")},
-    "isocalendar": lambda flow, time, /: IsoDate(cast(Items, calls.inline(flow, inlined.isocalendar, [time])).parts),
+    "isocalendar": lambda flow, time, /: IsoDate(cast(Items, flow.inline(inlined.isocalendar, [time])).parts),
     "replace": _replace,
-    "strftime": lambda flow, time, template, /: formats.strftime(flow, time, template),
+    "strftime": _strftime,
 }
 METHODS: dict[str, dict[str, Callable[..., Value]]] = {
-    "date": {**_DATE, "isoformat": _inlined(prelude_formats.date_isoformat)},
+    "date": {**_DATE, "isoformat": _inlined(inlined.date_isoformat)},
     "datetime": {
         **_DATE,
         **{name: _inlined(getattr(inlined, name)) for name in ("astimezone", "timestamp", "utcoffset")},
         "date": _inlined(inlined.date_of),
-        "isoformat": _inlined(prelude_formats.isoformat),
+        "isoformat": _inlined(inlined.isoformat),
         "time": _inlined(inlined.time_of),
     },
     "timedelta": {"total_seconds": _inlined(inlined.total_seconds)},
@@ -140,8 +188,8 @@ _OPERATORS: dict[tuple[str, str, str], Callable[..., Any]] = {
 
 
 def _as_instant(flow: Flow, time: Time) -> Time:
-    """In the actors of `Features`, a naive datetime is in UTC. Elsewhere it is no instant, and stays as it is."""
-    if time.kind == "datetime" and flow.frames and flow.frames[0].function.__globals__.get("_NAIVE_IS_UTC"):
+    """With the option `naive_is_utc`, a naive datetime is in UTC. Otherwise it is no instant, and stays as it is."""
+    if time.kind == "datetime" and flow.facts.options.naive_is_utc:
         return Time(time.kind, (*time.parts[:2], FALSE))
     return time
 
@@ -159,37 +207,42 @@ def binary(flow: Flow, name: str, a: Value, b: Value) -> Value | None:
     if isinstance(b, Time) and b.kind == "datetime":
         a, b = _as_instant(flow, a), _as_instant(flow, b)
     if function := _OPERATORS.get((name, a.kind, other)):
-        return calls.inline(flow, function, [a, b])
+        return flow.inline(function, [a, b])
     kept = {"timedelta": ("Add", "Sub", "Mod"), "int": ("Mult", "FloorDiv")}.get(other, ())
     if a.kind != "timedelta" or name not in kept and (other != "timedelta" or name not in ("Div", "FloorDiv")):
         return None
     result = numbers.binary(flow, name, a.parts[0], b.parts[0] if isinstance(b, Time) else numbers.as_int(flow, b))
-    return _make(flow, expressions.lift(flow, "timedelta"), result) if name in kept else result
+    return _make(flow, constants.lift(flow, "timedelta"), result) if name in kept else result
 
 
-def unary(flow: Flow, time: Time, of: Callable[[Int], Value]) -> Value:
-    """Applies an operation on integers, such as negation, to a timedelta."""
+def unary(flow: Flow, name: str, time: Time) -> Value | None:
+    if name == "Invert":
+        return None
     if time.kind != "timedelta":
         flow.refuse(f"a number or a timedelta is needed here, not {time.kind}; subtract two times")
-    return _make(flow, expressions.lift(flow, "timedelta"), of(cast(Int, time.parts[0])))
+    return _make(flow, constants.lift(flow, "timedelta"), numbers.unary(flow, name, time.parts[0]))
 
 
 def truth(flow: Flow, time: Time) -> Bool:
     return comparisons.truth(flow, time.parts[0]) if time.kind == "timedelta" else boolean(True)
 
 
-def equal(flow: Flow, a: Time, b: Time) -> Bool:
+def equal(flow: Flow, a: Value, b: Value) -> Bool | None:
     """Two datetimes are equal if both are naive or both aware, and their instants are the same."""
+    if not isinstance(a, Time) or not isinstance(b, Time):
+        return None
     a, b = _as_instant(flow, a), _as_instant(flow, b)
     return comparisons.equal(flow, Items(a.parts[::2]), Items(b.parts[::2])) if a.kind == b.kind else FALSE
 
 
-def ordered(flow: Flow, name: str, a: Time, b: Time) -> Bool:
+def ordered(flow: Flow, name: str, a: Value, b: Value) -> Bool | None:
+    if not isinstance(a, Time) or not isinstance(b, Time):
+        return None
     if a.kind != b.kind or a.kind == "timezone":
         advice = "write `.date()` after the datetime" if "date" in (a.kind, b.kind) else "compare times of one class"
         flow.refuse(f"{a.kind} and {b.kind} have no order; {advice}")
     if a.kind == "datetime":
-        calls.inline(flow, inlined.check_alike, [_as_instant(flow, a), _as_instant(flow, b)])
+        flow.inline(inlined.check_alike, [_as_instant(flow, a), _as_instant(flow, b)])
     return comparisons.ordered(flow, name, a.parts[0], b.parts[0])
 
 
@@ -208,7 +261,7 @@ def _make(flow: Flow, kind: Value, *parts: Value) -> Time:
 
 
 def _parts(flow: Flow, time: Value, kind: Text) -> Value:
-    time = expressions.unwrap(flow, time)
+    time = unwrap(flow, time)
     if not isinstance(time, Time) or time.kind != kind.known:
         advice = (
             "`timezone.utc` or `timezone(timedelta(hours=2))`" if kind.known == "timezone" else f"`{kind.known}(...)`"
@@ -242,13 +295,13 @@ def _narrowed(flow: Flow, number: Value, lo: Int, hi: Int) -> Value:
 
 _FUNCTIONS: dict[Any, Callable[..., Value]] = {
     date: _inlined(inlined.date),
-    date.fromisoformat: lambda flow, it, /: calls.inline(flow, inlined.parsed_date, [strings.as_text(flow, it)]),
+    date.fromisoformat: lambda flow, it, /: flow.inline(inlined.parsed_date, [strings.as_text(flow, it)]),
     date.fromordinal: _inlined(inlined.fromordinal),
     date.fromtimestamp: functools.partial(
         _refused, f"{_LOCAL}; write `datetime.fromtimestamp(seconds, timezone.utc).date()`"
     ),
     datetime: _inlined(inlined.datetime),
-    datetime.fromisoformat: lambda flow, it, /: calls.inline(flow, inlined.parsed, [strings.as_text(flow, it)]),
+    datetime.fromisoformat: lambda flow, it, /: flow.inline(inlined.parsed, [strings.as_text(flow, it)]),
     datetime.fromtimestamp: _fromtimestamp,
     datetime.strptime: functools.partial(
         _refused, "`strptime` is not supported; write `datetime.fromisoformat(text)`, or send a datetime"

@@ -1,4 +1,4 @@
-"""Raises `ValueError` for the text that `fromisoformat` rejects in every supported CPython, as in `prelude.py`.
+"""Raises `ValueError` for the text that `fromisoformat` rejects in every supported CPython, as in `prelude`.
 
 These checks pass whatever the most lenient version takes: 3.11 overlooks stray characters before a zone or after a NUL,
 and 3.14 reads 24:00. `prelude_times.py` reads the forms on which the versions agree.

@@ -1,4 +1,4 @@
-"""The calendar and the arithmetic of times, in the Python subset of handlers, as in `prelude.py`.
+"""The calendar and the arithmetic of times, in the Python subset of handlers, as in `prelude`.
 
 A datetime's parts are its microseconds from 1970 in UTC, its offset in seconds, and whether it is naive. A date has its
 days from 1970, a time its microseconds from midnight, a timedelta its microseconds, and a timezone its offset.
@@ -20,6 +20,10 @@ FIRST, LAST = FIRST_DAY * DAY, (LAST_DAY + 1) * DAY - 1
 ERA, MARCH = 146_097, 306
 READS_Z = sys.version_info >= (3, 11)
 PLUS, MINUS, POINT, COLON, LETTER_T, LETTER_Z, SPACE, DIGIT_ZERO = b"+-.:TZ 0"
+
+
+# How much of `HH:MM:SS.ffffff` each `timespec` keeps.
+CLOCK_SIZES = {"hours": 2, "minutes": 5, "seconds": 8, "milliseconds": 12, "microseconds": 15}
 
 
 def make(kind: str, *numbers: Any) -> Any:
@@ -363,3 +367,27 @@ def divided(span: Any, by: Any) -> Any:
     quotient, rest = divmod(parts(span, "timedelta"), whole(by))
     below, above = abs(rest), abs(by - rest)
     return make("timedelta", quotient + (below > above or below == above and quotient % 2 == 1))
+
+
+def date_isoformat(day: Any, /) -> Any:
+    return f"{day.year:04}-{day.month:02}-{day.day:02}"
+
+
+def isoformat(time: Any, /, sep: str = "T", timespec: str = "auto") -> Any:
+    if len(sep) != 1:
+        raise TypeError
+    if timespec == "auto":
+        size = 15 if time.microsecond else 8
+    elif timespec in CLOCK_SIZES:
+        size = CLOCK_SIZES[timespec]
+    else:
+        raise ValueError
+    clock = f"{time.hour:02}:{time.minute:02}:{time.second:02}.{time.microsecond:06}"[:size]
+    _, offset, is_naive = parts(time, "datetime")
+    minutes, seconds = divmod(abs(offset), 60)
+    zone = f"{'-' if offset < 0 else '+'}{minutes // 60:02}:{minutes % 60:02}:{seconds:02}"
+    return date_isoformat(time) + sep + clock + zone[: 0 if is_naive else 9 if seconds else 6]
+
+
+def time_text(time: Any) -> Any:
+    return date_isoformat(time) if is_date(time) else isoformat(time, " ")
