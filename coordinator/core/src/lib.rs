@@ -22,7 +22,6 @@
 //! | [`changes`] | which parts of the view changed last |
 //! | [`operations`] | outcomes by operation id, so that a retry gets the same answer (C4) |
 //! | [`rules`] | versions of what a record means |
-//! | [`planner`] | which worker a shard goes to, which shards move when a set is scaled |
 //! | [`validate`] | what a set's definition and a report must be like |
 //! | [`query`] | the types of answers |
 //! | `backpressure` | why a set's clients wait |
@@ -54,7 +53,6 @@ pub mod operations;
 pub mod packages;
 #[doc(hidden)]
 pub mod placement;
-pub mod planner;
 pub mod query;
 pub mod rules;
 mod security;

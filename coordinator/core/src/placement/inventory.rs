@@ -1,8 +1,8 @@
 //! Memory and shards of every device that is up. A moving shard takes memory at both ends.
 
 use super::followers::Followers;
+use super::planner;
 use super::{Member, Move, Obstacle, Planning, Residence, SetRecord};
-use crate::planner;
 use crate::work;
 use ringfleet_abi::KeySpace;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};

@@ -4,9 +4,9 @@
 //! before it have no room for. Within a tier [`planner`] balances shards over workers.
 
 use super::inventory::{Device, Inventory};
+use super::planner;
+use super::planner::Slot;
 use super::{Context, Move, Placement, Residence, SetRecord};
-use crate::planner;
-use crate::planner::Slot;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
 use ringfleet_control::{DeviceKind, MoveCause, ShardState, Strategy};
 use std::cmp::Reverse;

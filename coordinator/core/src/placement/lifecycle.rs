@@ -7,10 +7,10 @@
 
 use super::inventory::Inventory;
 use super::loads::Loads;
+use super::planner;
 use super::{Context, Placement, Residence, SetRecord};
 use crate::changes::Part;
 use crate::command::Outcome;
-use crate::planner;
 use crate::rules::Rules;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{SetId, ShardId, ShardIndex};

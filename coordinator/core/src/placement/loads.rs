@@ -3,9 +3,9 @@
 //! Placement weighs every worker. A record may place shards of hundreds of sets on thousands of workers, and everybody waits for it (C10): so
 //! this is made once for a record, follows what the record settles, and tells each set only of workers that it has or could open next.
 
+use super::planner;
+use super::planner::Slot;
 use super::{Member, Placement, Residence, SetRecord};
-use crate::planner;
-use crate::planner::Slot;
 use crate::work;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
 use ringfleet_abi::{KeySpace, SetId};

@@ -13,6 +13,7 @@
 //! | `gathering` | how long pending shards wait while nodes join |
 //! | `eligibility`, `holds` | why a device may not take a set; a node that keeps failing waits for shards |
 //! | `inventory`, `layout` | memory and shards of every device; a worker for each shard, by the set's policy |
+//! | [`planner`] | the arithmetic: which worker a shard goes to, and which shards move when a set is scaled |
 //! | `loads` | what the workers own, for [`Rules::V1`] and for moves that discard state |
 //! | `requests` | the commands that change placement |
 //! | `lists`, `status` | what operators are told: nodes and sets; drain progress, dry runs, why shards wait |
@@ -39,6 +40,7 @@ mod lists;
 mod loads;
 mod membership;
 mod migrations;
+pub mod planner;
 mod replacement;
 mod requests;
 mod rollout;

@@ -2,7 +2,7 @@
 
 use super::helpers::{TYPES, both_types, document, join_body};
 use crate::Residence;
-use crate::planner::{Slot, place};
+use crate::placement::planner::{Slot, place};
 use crate::{ClusterState, Command, CommandBody, Outcome, Rules, work};
 use proptest::prelude::*;
 use ringfleet_control::ShardState;

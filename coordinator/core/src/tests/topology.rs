@@ -3,7 +3,7 @@
 use super::helpers::{Cluster, assert_balanced, both_types, document, join_body, refusal};
 use super::helpers::{TYPES, report};
 use crate::Residence;
-use crate::planner::{Slot, islands, place, releases};
+use crate::placement::planner::{Slot, islands, place, releases};
 use crate::{CommandBody, Outcome};
 use ringfleet_abi::control::GPU_SETS_MAX;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};

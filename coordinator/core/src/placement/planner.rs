@@ -15,7 +15,7 @@
 //! NVLinks join: the devices of a node whose GPUs have some between them, or a device alone. Within one a small set stays together, on the
 //! device that has fewest other shards: what its actors send to each other then stays in rings of one device instead of passing the agent.
 
-use crate::placement::Residence;
+use super::Residence;
 use crate::work;
 use ringfleet_abi::ShardId;
 use ringfleet_control::DeviceReport;
