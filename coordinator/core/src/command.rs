@@ -1,8 +1,8 @@
-//! What can be in the log, and what comes of it.
+//! What can be in the log.
 
 use crate::groups::GroupCommand;
 use crate::packages::PackageCommand;
-use crate::placement::PlacementCommand;
+use crate::placement::{Join, PlacementCommand};
 use crate::rules::Rules;
 use crate::security::SecurityCommand;
 use crate::tables::TableCommand;
@@ -15,9 +15,7 @@ use ringfleet_control::node::Released;
 use ringfleet_control::tables::TypeTables;
 use ringfleet_control::topics::TopicVerb;
 use ringfleet_control::upkeep::UpkeepReport;
-use ringfleet_control::{
-    ActorSet, DeviceReport, PlacementPolicy, Refusal, RefusalCode, Role, SetChange, SetDefinition, TypeReport,
-};
+use ringfleet_control::{ActorSet, DeviceReport, PlacementPolicy, Role, SetDefinition, TypeReport};
 
 record! {
     /// One record of the log.
@@ -78,7 +76,7 @@ record! {
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             wide_types: Vec<TypeReport>,
             /// The newest rules whose features it implements. Ignored before [`Rules::V4`], and without `packed_journal`.
-            #[serde(default, skip_serializing_if = "is_zero")]
+            #[serde(default, skip_serializing_if = "crate::rules::is_zero")]
             rules: u16,
         },
         /// The leases of these incarnations have ended. What ends together is lost together: nothing is placed on one that is the next to go.
@@ -183,47 +181,6 @@ record! {
     }
 }
 
-record! {
-    /// What came of a command.
-    pub enum Outcome {
-        /// Nothing to say: a record of the Raft group itself, or a command without an answer.
-        Done,
-        /// A join.
-        Joined {
-            /// The node's id.
-            node: u32,
-            /// Its incarnation.
-            incarnation: u64,
-        },
-        /// An apply, scale or delete.
-        Set {
-            /// The set.
-            set: u16,
-            /// What became of it.
-            change: SetChange,
-            /// The record that decided it: a retry is told the first one.
-            index: u64,
-        },
-        /// A session.
-        Session {
-            /// Its number.
-            session: u32,
-        },
-        /// Nothing changed, for this reason.
-        Refused(Refusal),
-        /// A migration has started.
-        Migration {
-            /// Its id.
-            id: u64,
-        },
-        /// A checkpoint or a restore was accepted.
-        Requested {
-            /// The record of the request.
-            index: u64,
-        },
-    }
-}
-
 impl CommandBody {
     /// Whether coordinators that implement only `rules` can decode it. For [`Rules::V1`], see [`Command::to_archive`].
     #[must_use]
@@ -280,6 +237,50 @@ impl CommandBody {
             || matches!(self, Self::Group(GroupCommand::Delete { .. }) | Self::Package(_))
     }
 
+    /// The join as these rules read it. `None` if the command is no join.
+    pub(crate) fn join(&self, rules: Rules) -> Option<Join<'_>> {
+        let Self::Join {
+            name,
+            boot,
+            data_addr,
+            http_addr,
+            devices,
+            types,
+            store,
+            large_clusters,
+            packed_journal,
+            tables,
+            wide_types,
+            rules: implemented,
+        } = self
+        else {
+            return None;
+        };
+        let is_current = *packed_journal && rules >= Rules::V3;
+        let mut types = types.clone();
+        if is_current && !wide_types.is_empty() {
+            types.extend_from_slice(wide_types);
+            types.sort_by(|one, other| one.name.cmp(&other.name));
+        }
+        let (boot, store, large_clusters) = (*boot, store.as_ref(), *large_clusters);
+        let tables = if rules >= Rules::V3 { &tables[..] } else { &[] };
+        let is_upgraded = is_current && rules >= Rules::V4 && *implemented >= Rules::V4 as u16;
+        Some(Join {
+            name,
+            boot,
+            data_addr,
+            http_addr,
+            devices,
+            types,
+            store,
+            tables,
+            large_clusters,
+            is_current,
+            is_upgraded,
+            rules: if is_upgraded && rules >= Rules::V5 { *implemented } else { 0 },
+        })
+    }
+
     /// The set that it applies.
     pub(crate) fn definition(&self) -> Option<SetDefinition> {
         match self {
@@ -294,29 +295,11 @@ impl CommandBody {
     }
 }
 
-pub(crate) const fn is_zero(number: &u16) -> bool {
-    *number == 0
-}
-
 fn needs_v3(definition: &SetDefinition) -> bool {
     definition.expire_after_ms.is_some()
         || definition.max_actors.is_some()
         || definition.provenance_ms.is_some()
         || definition.key_type.has_texts()
-}
-
-impl Outcome {
-    /// A refusal.
-    #[must_use]
-    pub fn refused(code: RefusalCode, message: impl Into<String>) -> Self {
-        Self::Refused(Refusal::new(code, message))
-    }
-}
-
-impl From<Result<Outcome, Refusal>> for Outcome {
-    fn from(result: Result<Outcome, Refusal>) -> Self {
-        result.unwrap_or_else(Outcome::Refused)
-    }
 }
 
 /// The first two bytes of a command as bytes; the second is the version of the encoding.
@@ -451,20 +434,6 @@ impl std::fmt::Display for Command {
             CommandBody::OpenSession { role, name, .. } => write!(f, "open_session {role}/{name}"),
             CommandBody::KeepSession { session } => write!(f, "keep_session {session}"),
             CommandBody::CloseSession { session } => write!(f, "close_session {session}"),
-        }
-    }
-}
-
-impl std::fmt::Display for Outcome {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Outcome::Done => f.write_str("done"),
-            Outcome::Joined { node, incarnation } => write!(f, "joined as node {node}, incarnation {incarnation}"),
-            Outcome::Set { set, change, .. } => write!(f, "set {set} {change:?}"),
-            Outcome::Session { session } => write!(f, "session {session}"),
-            Outcome::Requested { index } => write!(f, "requested in record {index}"),
-            Outcome::Migration { id } => write!(f, "migration {id}"),
-            Outcome::Refused(refusal) => refusal.fmt(f),
         }
     }
 }

@@ -3,33 +3,27 @@
 //!
 //! ```text
 //!   log record (index, Command) --> ClusterState::apply --> Outcome        same log, same state, on every replica
-//!                                        |
-//!              placement, groups, tables, topics, security, upkeep         BTreeMaps only: iteration order is fixed
 //! ```
 //!
-//! Each of the six parts keeps its state in private fields, and borrows what it needs of the others.
+//! **Structure.** The parts import each other without a cycle; each in this table imports only from those above it in the table.
+//! A part keeps its state in private fields. What it needs of a later part, [`state`] hands to it as a plain value.
 //!
-//! | module | what it holds |
+//! | Part | Subject |
 //! |---|---|
-//! | [`command`] | what can be in the log, and what comes of it |
-//! | [`state`] | the state, `apply`, the dispatch to the parts, queries, invariants and snapshots |
-//! | `placement` | nodes, sets, shards and migrations (C2, C8) |
-//! | `groups` | recovery groups: checkpoints, journal streams and recovery (C5) |
-//! | `tables` | shared tables: versions, switches, and what nodes hold |
-//! | `topics` | durable topics: logs and subscribers (C5) |
-//! | `security` | sessions, credentials, tenants and the audit logs (C11) |
-//! | `upkeep` | the stores: security backups, transfers, and retention without a group |
-//! | [`changes`] | which parts of the view changed last |
-//! | [`operations`] | outcomes by operation id, so that a retry gets the same answer (C4) |
-//! | [`rules`] | versions of what a record means |
-//! | [`validate`] | what a set's definition and a report must be like |
-//! | [`query`] | the types of answers |
-//! | `backpressure` | why a set's clients wait |
-//! | [`leases`] | the leader's memory of leases; no part of the log |
-//! | [`clocks`] | the leader's memory of clocks; no part of the log (C6) |
+//! | `outcome`, [`rules`], [`limits`], `names`, [`validate`] | What comes of a record, the versions of its meaning, and the checks of its fields |
+//! | [`changes`], `work` | Which parts of the view changed last; a count of placement's work, for tests |
+//! | [`clocks`], [`leases`] | The leader's memory of clocks (C6) and of leases; no part of the log |
+//! | `placement` | Nodes, sets, shards and migrations (C2, C8) |
+//! | `security` | Sessions, credentials, tenants and the audit logs (C11) |
+//! | `groups` | Recovery groups: checkpoints, journal streams and recovery (C5) |
+//! | `tables`, `topics`, `packages` | What checkpoints pin beside the actors: shared tables, durable topics and uploaded types |
+//! | `upkeep` | The stores: security backups, transfers, and retention without a group |
+//! | [`command`], [`operations`] | What can be in the log; outcomes by operation id, so that a retry gets the same answer (C4) |
+//! | [`query`], `backpressure` | The types of answers; why a set's clients wait |
+//! | [`state`] | The state, `apply`, the dispatch to the parts, queries, invariants and snapshots |
 //!
-//! Deliberately absent: clocks, randomness, I/O, and anything that the log does not determine. `leases` and `clocks` are
-//! pure too, but take the time as an argument and live outside [`ClusterState`].
+//! Deliberately absent: clocks, randomness, I/O, hash maps, and anything else that the log does not determine. `leases` and `clocks`
+//! are pure too, but take the time as an argument and live outside [`ClusterState`].
 
 /// Derives what every record of the state needs. `docs/internals/formats.md` says how these types may change.
 macro_rules! record {
@@ -49,6 +43,7 @@ pub mod leases;
 pub mod limits;
 mod names;
 pub mod operations;
+mod outcome;
 #[doc(hidden)]
 pub mod packages;
 #[doc(hidden)]
@@ -65,8 +60,9 @@ pub mod validate;
 mod work;
 
 pub use clocks::{ClockTable, Judgement};
-pub use command::{Command, CommandBody, CommandError, Outcome};
+pub use command::{Command, CommandBody, CommandError};
 pub use leases::{LeaseTable, NodeLiveness};
+pub use outcome::Outcome;
 pub use placement::{DeviceState, Gathering, Member, MemberState, Residence, SetRecord, ShardRecord};
 pub use rules::Rules;
 pub use security::{SecurityCommand, Session, Sessions, sessions};

@@ -1,7 +1,8 @@
 //! Outcomes by operation id: a retry of a command takes no effect and gets the first outcome (C4).
 
-use crate::command::{CommandBody, Outcome};
+use crate::command::CommandBody;
 use crate::limits::OPERATIONS_KEPT;
+use crate::outcome::Outcome;
 use crate::rules::Rules;
 use ciborium::Value;
 use ringfleet_abi::hash::fnv1a64;

@@ -4,7 +4,7 @@
 //! that reads it. A release that decides differently keeps the old behaviour and adds a version, which takes effect at a
 //! [`SetRules`](crate::CommandBody::SetRules) record.
 
-use crate::command::Outcome;
+use crate::outcome::Outcome;
 use ringfleet_abi::limits::{SET_SHARDS_MAX, SHARDS_MAX};
 use ringfleet_control::limits::{CLUSTER_SHARDS_MAX, SHARDS_TOTAL_MAX};
 
@@ -41,6 +41,11 @@ impl Rules {
     pub(crate) fn cluster_shards_max(self) -> usize {
         if self >= Self::V2 { CLUSTER_SHARDS_MAX } else { SHARDS_TOTAL_MAX }
     }
+}
+
+/// A number that later rules have added to a record is left out while it is 0, so that earlier rules store the same bytes as before.
+pub(crate) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 /// Refusals are remembered for retries, so their text is replicated state. Each pair is today's phrase and that of [`Rules::V1`].

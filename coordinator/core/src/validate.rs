@@ -173,7 +173,7 @@ pub(crate) fn provenance(provenance_ms: Option<u64>) -> Result<(), Refusal> {
     }
 }
 
-pub(crate) fn tables(types: &[TypeTables], rules: crate::Rules) -> Result<(), Refusal> {
+pub(crate) fn tables(types: &[TypeTables], rules: Rules) -> Result<(), Refusal> {
     let tables = || types.iter().flat_map(|ty| &ty.tables);
     if tables().count() > 4 * TABLES_MAX || tables().any(|table| table.row_bytes() == 0) {
         return refuse(
@@ -181,7 +181,7 @@ pub(crate) fn tables(types: &[TypeTables], rules: crate::Rules) -> Result<(), Re
             "the node declares too many tables, or one with empty rows".to_owned(),
         );
     }
-    if rules >= crate::Rules::V4 {
+    if rules >= Rules::V4 {
         within(
             "bytes of names of features and categories",
             tables().map(TableSchema::feature_bytes).sum(),

@@ -4,8 +4,8 @@
 
 use super::{Group, Groups};
 use crate::placement::{Placement, SetRecord};
-use crate::topics::Topics;
 use ringfleet_control::Durability;
+use std::collections::BTreeSet;
 
 /// The checkpoints that a deletion causes: the final one, and the first without the set.
 const CHECKPOINTS_PER_DELETION: u16 = 2;
@@ -14,22 +14,28 @@ const SPARED_MAX: u16 = 64;
 
 impl Group {
     /// Whether deleting `set` now would lose something that was acknowledged before the record `since`.
-    fn has_uncommitted(&self, name: &str, set: u16, since: u64, placement: &Placement, topics: &Topics) -> bool {
+    fn has_uncommitted(&self, set: u16, since: u64, placement: &Placement, has_topics: bool) -> bool {
         // A recovery has only what is stored. But its replay publishes again, and sends to the sets that stay.
         let replay_matters = || {
             let stays = |other: &u16| *other != set && !self.deleting.contains_key(other);
             self.records(placement).any(|set| set.definition.durability == Durability::Journal)
-                && (topics.has_any_of(name) || self.sets.iter().any(stays))
+                && (has_topics || self.sets.iter().any(stays))
         };
         self.stores(set) && self.committed() < since && (!self.is_recovering() || replay_matters())
     }
 }
 
 impl Groups {
-    /// Whether a set must wait for a checkpoint that begins with the record `since` or later.
-    pub(crate) fn has_uncommitted(&self, set: &SetRecord, since: u64, placement: &Placement, topics: &Topics) -> bool {
+    /// Whether a set must wait for a checkpoint that begins with the record `since` or later. `with_topics` names the groups that have topics.
+    pub(crate) fn has_uncommitted(
+        &self,
+        set: &SetRecord,
+        since: u64,
+        placement: &Placement,
+        with_topics: &BTreeSet<&str>,
+    ) -> bool {
         let Some((name, group)) = set.group().zip(self.of(set)) else { return false };
-        group.has_uncommitted(name, set.set, since, placement, topics)
+        group.has_uncommitted(set.set, since, placement, with_topics.contains(name))
     }
 
     /// Closes a set and asks for its final checkpoint. A repeat changes nothing.
@@ -58,10 +64,10 @@ impl Groups {
     }
 
     /// The names of the closed sets that need wait no longer.
-    pub(crate) fn due_deletions(&self, placement: &Placement, topics: &Topics) -> Vec<String> {
+    pub(crate) fn due_deletions(&self, placement: &Placement, with_topics: &BTreeSet<&str>) -> Vec<String> {
         let closed = self.by_name.values().flat_map(|group| &group.deleting);
         let closed = closed.map(|(&set, &since)| (&placement.sets()[set], since));
-        let due = closed.filter(|&(set, since)| !self.has_uncommitted(set, since, placement, topics));
+        let due = closed.filter(|&(set, since)| !self.has_uncommitted(set, since, placement, with_topics));
         due.map(|(set, _)| set.name().to_owned()).collect()
     }
 }

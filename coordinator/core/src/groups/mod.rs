@@ -24,27 +24,27 @@ mod sources;
 mod status;
 mod sweep;
 
-pub(crate) use moves::remember_store;
 pub(crate) use requests::in_creation_order;
 pub use scheduler::Scheduler;
 pub use status::{GroupCounts, Shutdown};
 
 use crate::changes::Changes;
-use crate::command::Outcome;
 use crate::names::list_beside;
-use crate::placement::{Placement, SetRecord, ShardRecord};
+use crate::outcome::Outcome;
+use crate::placement::{GroupConstraints, Placement, SetRecord, ShardRecord};
 use crate::rules::Rules;
-use crate::tables::Tables;
-use crate::topics::{Staged, Topics};
 use ringfleet_abi::{SetId, ShardId};
 use ringfleet_control::durability::{
     CheckpointInfo, GroupEvent, GroupView, INTERVAL_MS_DEFAULT, KEEP_DEFAULT, PartRef, Recovery, RecoveryPlan,
     RestoreRequest, StoreReport, StoredSet, StreamRef,
 };
 use ringfleet_control::tables::StoredTable;
-use ringfleet_control::topics::StoredTopic;
+use ringfleet_control::topics::{Folder, Segment, StoredTopic};
 use ringfleet_control::{Durability, Refusal, RefusalCode};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Segments that no checkpoint has committed, each after its topic's folder.
+type Staged = BTreeSet<(Folder, Segment)>;
 
 record! {
     /// A record of the log that concerns a recovery group.
@@ -98,7 +98,7 @@ record! {
 
 record! {
     /// A checkpoint in progress.
-    struct Cut {
+    pub(crate) struct Cut {
         /// The sets as they were when it began, so that every node is given the same manifest.
         sets: Vec<StoredSet>,
         /// By incarnation: an entry for each owner.
@@ -107,12 +107,12 @@ record! {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_moving: bool,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        tables: Vec<StoredTable>,
+        pub(crate) tables: Vec<StoredTable>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        packages: Vec<ringfleet_control::packages::StoredPackage>,
+        pub(crate) packages: Vec<ringfleet_control::packages::StoredPackage>,
         /// The durable topics as they were when it began.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        topics: Vec<StoredTopic>,
+        pub(crate) topics: Vec<StoredTopic>,
         /// Their segments that were written to the store that the group moves to.
         #[serde(default, skip_serializing_if = "Staged::is_empty")]
         moved: Staged,
@@ -188,7 +188,7 @@ record! {
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         deleting: BTreeMap<u16, u64>,
         /// How many checkpoints it retains beyond `keep`, from a deletion until the next periodic checkpoint.
-        #[serde(default, skip_serializing_if = "crate::command::is_zero")]
+        #[serde(default, skip_serializing_if = "crate::rules::is_zero")]
         spared: u16,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         hold: Option<Hold>,
@@ -198,14 +198,6 @@ record! {
 impl Group {
     pub(crate) const fn store(&self) -> &StoreReport {
         &self.store
-    }
-
-    pub(crate) const fn has_packed_journal(&self) -> bool {
-        self.packed_journal
-    }
-
-    pub(crate) const fn has_long_runs(&self) -> bool {
-        self.long_runs
     }
 
     pub(crate) const fn is_recovering(&self) -> bool {
@@ -355,10 +347,6 @@ pub(crate) struct Context<'a> {
     pub(crate) changes: &'a mut Changes,
     /// A rollback releases shards and raises their epochs, and the end of a cut lets migrations go on.
     pub(crate) placement: &'a mut Placement,
-    pub(crate) tables: &'a Tables,
-    pub(crate) packages: &'a crate::packages::Packages,
-    /// A checkpoint commits their segments.
-    pub(crate) topics: &'a mut Topics,
 }
 
 impl Groups {
@@ -441,6 +429,16 @@ impl Groups {
         self.by_name
             .iter()
             .flat_map(move |(name, group)| group.pinned(table).map(move |version| (name.as_str(), version)))
+    }
+
+    /// By name.
+    pub(crate) fn constraints(&self) -> BTreeMap<&str, GroupConstraints<'_>> {
+        let all = self.by_name.iter().map(|(name, group)| {
+            let &Group { ref sets, ref deleting, ref store, packed_journal, long_runs, .. } = group;
+            let is_recovering = group.is_recovering();
+            (name.as_str(), GroupConstraints { sets, deleting, store, packed_journal, long_runs, is_recovering })
+        });
+        all.collect()
     }
 
     /// By name.

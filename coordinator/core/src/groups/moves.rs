@@ -4,22 +4,13 @@
 //! and rolls the group back to that checkpoint, so nothing that follows depends on the old store or on a node that has only that (C5).
 
 use super::{Group, Groups};
-use crate::command::Outcome;
 use crate::names::list;
-use crate::placement::Placement;
+use crate::outcome::Outcome;
+use crate::placement::{Placement, remember_store};
 use crate::validate;
 use ringfleet_control::durability::StoreReport;
 use ringfleet_control::{Refusal, RefusalCode};
 use std::collections::BTreeSet;
-
-/// Stores that a group remembers having left, and that a node is remembered to have opened.
-const STORES_MAX: usize = 64;
-
-pub(crate) fn remember_store(stores: &mut Vec<String>, id: &str) {
-    stores.retain(|known| known != id);
-    stores.push(id.to_owned());
-    stores.drain(..stores.len().saturating_sub(STORES_MAX));
-}
 
 impl Group {
     /// The checkpoint in the new store has just been committed.

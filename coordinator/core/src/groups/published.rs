@@ -3,8 +3,7 @@
 //! A node reports the segments from before a cut before its part, and those of a shard before that migrates. So the checkpoint `k` has
 //! exactly the reported segments with a stamp below `k`, whoever owns their publishers by then.
 
-use super::{Cut, Group, Groups};
-use crate::topics::{self, Staged, Topics};
+use super::{Cut, Group, Groups, Staged};
 use ringfleet_control::topics::{Folder, Segment, StoredTopic};
 
 impl Group {
@@ -13,7 +12,12 @@ impl Group {
         let covered = self.staged.iter().filter(|(_, segment)| segment.id.stamp < self.last_cut);
         let own = covered.chain(&cut.moved).filter(|(folder, _)| !self.may_repeat_deleted(*folder));
         let (segments, mut topics): (Staged, _) = (own.copied().collect(), cut.topics.clone());
-        topics::append(&mut topics, &segments, time_ms);
+        for topic in &mut topics {
+            let folder = topic.log.home.as_ref().map(|home| home.folder);
+            for (_, segment) in segments.iter().filter(|(of, _)| Some(*of) == folder) {
+                topic.log.append(*segment, time_ms);
+            }
+        }
         topics
     }
 
@@ -46,8 +50,7 @@ impl Groups {
         (incarnation, name): (u64, &str),
         (prefix, recovery): (&str, u64),
         moving_cut: Option<u64>,
-        segments: &[(Folder, Segment)],
-        topics: &Topics,
+        segments: impl Iterator<Item = (Folder, Segment)>,
     ) {
         let is_current = |group: &&mut Group| {
             group.prefix == prefix && group.recovery.as_ref().map_or(0, |last| last.id) == recovery
@@ -55,10 +58,10 @@ impl Groups {
         let Some(group) = self.by_name.get_mut(name).filter(is_current) else { return };
         let (committed, last_cut) = (group.committed(), group.last_cut);
         let is_awaited = group.cut.as_ref().is_some_and(|cut| cut.uploads.get(&incarnation) == Some(&None));
-        for &staged in segments {
-            let (folder, id) = (staged.0, staged.1.id);
+        for staged in segments {
+            let id = staged.1.id;
             // An older stamp is that of a repeated report.
-            if id.stamp < committed || id.incarnation != incarnation || !topics.has_folder(name, folder) {
+            if id.stamp < committed || id.incarnation != incarnation {
                 continue;
             }
             match (&mut group.cut, moving_cut) {

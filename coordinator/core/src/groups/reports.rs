@@ -2,7 +2,6 @@
 
 use super::sources::History;
 use super::{Context, Group, Groups, Upload};
-use crate::changes::Part;
 use crate::placement::Placement;
 use crate::rules::Rules;
 use ringfleet_abi::Incarnation;
@@ -10,10 +9,13 @@ use ringfleet_control::durability::{
     CheckpointInfo, CheckpointManifest, CheckpointRef, GroupDetails, GroupEvent, GroupProgress, PartRef, RecoveryPlan,
     StreamRef,
 };
-use ringfleet_control::topics::{Entry, Folder};
+use ringfleet_control::topics::StoredTopic;
 
 /// Characters of a node's text that are kept: enough for an object's key and the store's error.
 const REASON_CHARS_MAX: usize = 500;
+
+/// The topics of a checkpoint that has been committed, and its time.
+type Committed = (Vec<StoredTopic>, u64);
 
 fn shown(reason: &str) -> String {
     reason.chars().map(|c| if c.is_control() { ' ' } else { c }).take(REASON_CHARS_MAX).collect()
@@ -75,14 +77,13 @@ impl Group {
     }
 
     /// The manifest of the cut in progress is stored. Nothing happens while a part is missing.
-    fn complete(&mut self, name: &str, digest: u64, firsts: &[(Folder, Option<Entry>)], cx: &mut Context<'_>) {
-        let (index, Some(manifest)) = (cx.index, self.manifest(cx.cluster, name)) else { return };
+    fn complete(&mut self, name: &str, digest: u64, cx: &Context<'_>) -> Option<Committed> {
+        let (index, mut manifest) = (cx.index, self.manifest(cx.cluster, name)?);
         let uploads = self.cut.iter().flat_map(|cut| cut.uploads.values().flatten());
         let senders = uploads.filter(|upload| !upload.is_quiet).map(|upload| upload.part.incarnation).collect();
         self.history = (cx.rules >= Rules::V3).then_some(History::new(senders));
         let is_moving = self.cut.as_ref().is_some_and(|cut| cut.is_moving);
-        let time_ms = (cx.rules >= Rules::V4).then_some(manifest.time_ms);
-        let has_new_home = cx.topics.commit(index, &manifest.topics, firsts, time_ms);
+        let committed = (std::mem::take(&mut manifest.topics), manifest.time_ms);
         self.commit(index, manifest, digest, self.keep(cx.placement));
         // An older node that has just gone may come back, so it counts while a checkpoint of its time is retained.
         let oldest = self.checkpoints.first().map_or(index, |info| info.checkpoint.id);
@@ -92,17 +93,21 @@ impl Group {
         if is_moving {
             self.finish_move(index);
         }
-        if has_new_home {
-            cx.changes.note(index, Part::Topics);
-        }
+        Some(committed)
     }
 }
 
 impl Groups {
     /// Applies a report that concerns a cut, the journal or a recovery.
-    pub(crate) fn reported(&mut self, incarnation: u64, name: &str, event: &GroupEvent, cx: &mut Context<'_>) {
-        let (index, member) = (cx.index, cx.placement.members().live(Incarnation(incarnation)));
-        let (Some(member), Some(group)) = (member, self.by_name.get_mut(name)) else { return };
+    pub(crate) fn reported(
+        &mut self,
+        incarnation: u64,
+        name: &str,
+        event: &GroupEvent,
+        cx: &Context<'_>,
+    ) -> Option<Committed> {
+        let (index, member) = (cx.index, cx.placement.members().live(Incarnation(incarnation))?);
+        let group = self.by_name.get_mut(name)?;
         let (node, owned) = (member.name.clone(), group.owners(cx.placement).shards.get(&incarnation).copied());
         match *event {
             GroupEvent::Uploaded { checkpoint, is_moved, .. }
@@ -118,10 +123,8 @@ impl Groups {
                     upload.get_or_insert(Upload { part: PartRef { incarnation, ..part }, time_ms, segment, is_quiet });
                 }
             }
-            GroupEvent::Completed { checkpoint, digest, ref firsts }
-                if checkpoint == group.last_cut && owned.is_some() =>
-            {
-                group.complete(name, digest, firsts, cx);
+            GroupEvent::Completed { checkpoint, digest, .. } if checkpoint == group.last_cut && owned.is_some() => {
+                return group.complete(name, digest, cx);
             }
             GroupEvent::Failed { checkpoint, ref reason } if owned.is_some() => {
                 group.fail_cut(index, checkpoint, format!("{node}: {}", shown(reason)));
@@ -152,6 +155,7 @@ impl Groups {
             }
             _ => {}
         }
+        None
     }
 
     /// Whether a report may change the state. Nodes poll with some, and those need no record.

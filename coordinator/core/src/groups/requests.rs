@@ -1,8 +1,8 @@
-//! Sets join and leave their group, and a checkpoint becomes a new group. A refused request changes nothing.
+//! Sets join their group, and a checkpoint becomes a new group. A refused request changes nothing.
 
 use super::{Context, Group, Groups};
 use crate::names::list;
-use crate::placement::{Members, SetRecord, Sets};
+use crate::placement::{Members, Sets};
 use crate::rules::Rules;
 use crate::validate;
 use ringfleet_abi::hash::fnv1a64;
@@ -69,7 +69,7 @@ impl Groups {
     }
 
     /// Adds a new set to its group, which is created if necessary.
-    pub(crate) fn join(&mut self, set: u16, store: StoreReport, cx: &mut Context<'_>) {
+    pub(crate) fn join(&mut self, set: u16, store: StoreReport, has_topics: bool, cx: &mut Context<'_>) {
         let record = &cx.placement.sets()[set];
         let name = record.definition.recovery.group();
         // Clusters of one name may share a store.
@@ -79,20 +79,9 @@ impl Groups {
         let new = || Group { prefix, store, saved: true, packed_journal: long_runs, long_runs, ..Group::default() };
         let group = self.by_name.entry(name.to_owned()).or_insert_with(new);
         // Key texts and topics are stored in format 2 from the start, and every owner reads the others' objects.
-        group.packed_journal |= record.has_key_texts() || cx.topics.has_any_of(name);
+        group.packed_journal |= record.has_key_texts() || has_topics;
         group.sets.push(set);
         group.placement_changed(cx.index);
-    }
-
-    /// Takes a set that is being deleted out of its group. The group ends with its last set.
-    pub(crate) fn leave(&mut self, index: u64, set: &SetRecord) {
-        if let Some(group) = self.of_mut(set) {
-            group.sets.retain(|&other| other != set.set);
-            group.base.sets.retain(|&(_, other)| other != set.set);
-            group.deleting.remove(&set.set);
-            group.placement_changed(index);
-        }
-        self.by_name.retain(|_, group| !group.sets.is_empty());
     }
 
     /// Rolls the new group `name` back to the checkpoint. `sets` are the old and new ids of its sets.

@@ -3,8 +3,8 @@
 //! A part or a stream has only shards that its writer owned. A node seals every stream that it reads, so each stream with a shard's
 //! messages is still sealed before that shard is restored (C5).
 
-use super::{Group, Groups};
-use crate::placement::{Placement, Residence, SetRecord};
+use super::Group;
+use crate::placement::Placement;
 use ringfleet_abi::ShardId;
 use ringfleet_control::durability::Sources;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,16 +26,14 @@ impl History {
     }
 }
 
-impl Groups {
-    /// A shard is about to lose its owner.
-    pub(crate) fn remember_owner(&mut self, set: &SetRecord, shard: ShardId, owner: Residence) {
-        if let Some(history) = self.of_mut(set).and_then(|group| group.history.as_mut()) {
-            history.former_owners.entry(shard.pack()).or_default().insert(owner.incarnation);
+impl Group {
+    /// An incarnation has given up or lost a shard.
+    pub(super) fn remember_owner(&mut self, shard: ShardId, incarnation: u64) {
+        if let Some(history) = &mut self.history {
+            history.former_owners.entry(shard.pack()).or_default().insert(incarnation);
         }
     }
-}
 
-impl Group {
     pub(super) fn sources(&self, incarnation: u64, placement: &Placement) -> Option<Sources> {
         let (history, recovery) = (self.history.as_ref()?, self.recovery.as_ref().filter(|_| self.is_recovering())?);
         let shards = self.shards(placement);

@@ -3,10 +3,9 @@
 //! Cuts and migrations take turns. A cut waits for migrations that have paused their shard, and the others wait in `Preparing` until it
 //! has ended. So every shard has one owner throughout a cut, and neither starves the other.
 
-use super::{Context, Cut, Group, Groups};
-use crate::placement::{Member, MemberState, Placement, SetRecord};
+use super::{Context, Cut, Group, Groups, Staged};
+use crate::placement::{Event, Member, Placement};
 use crate::rules::Rules;
-use crate::topics::Staged;
 use ringfleet_abi::Incarnation;
 use ringfleet_control::durability::StreamRef;
 use ringfleet_control::{Durability, MigrationPhase, ShardState};
@@ -24,24 +23,22 @@ pub(super) struct Owners {
 }
 
 impl Groups {
-    /// A shard has lost its state with its node or device. Returns whether its group recovers it.
-    pub(crate) fn recover_shard(&mut self, index: u64, set: &SetRecord, member: &Member, device: u16) -> bool {
-        let cause = match member.state {
-            MemberState::Alive => format!("device {}/{device} was lost", member.name),
-            MemberState::Lost => format!("node {} was lost", member.name),
-            MemberState::Left => format!("node {} stopped", member.name),
-        };
-        self.of_mut(set).map(|group| group.roll_back(index, cause)).is_some()
-    }
-
-    /// A device could not take a shard. A set that no checkpoint contains yet is placed again without rolling back the others.
-    pub(crate) fn shard_failed(&mut self, index: u64, set: &SetRecord, member: &Member, device: u16) {
-        let cause = format!("device {}/{device} could not take a shard", member.name);
-        let Some(group) = self.of_mut(set) else { return };
-        if group.is_recovering() || !group.stores(set.set) {
-            group.placement_changed(index);
-        } else {
-            group.roll_back(index, cause);
+    /// Follows what placement has done to a durable set.
+    pub(crate) fn handle(&mut self, index: u64, set: u16, event: Event) {
+        let Some(group) = self.by_name.values_mut().find(|group| group.sets.contains(&set)) else { return };
+        match event {
+            // A set that no checkpoint contains yet is placed again without rolling back the others.
+            Event::ShardFailed { .. } if group.is_recovering() || !group.stores(set) => group.placement_changed(index),
+            Event::ShardFailed { cause } | Event::ShardLost { cause } => group.roll_back(index, cause),
+            Event::Vacated { shard, incarnation } => group.remember_owner(shard, incarnation),
+            Event::Deleted => {
+                group.sets.retain(|&other| other != set);
+                group.base.sets.retain(|&(_, other)| other != set);
+                group.deleting.remove(&set);
+                group.placement_changed(index);
+                // A group ends with its last set.
+                self.by_name.retain(|_, group| !group.sets.is_empty());
+            }
         }
     }
 
@@ -69,7 +66,7 @@ impl Groups {
     /// Ends recoveries, opens journal streams, and begins cuts.
     pub(crate) fn advance(&mut self, cx: &mut Context<'_>) {
         let index = cx.index;
-        for (name, group) in &mut self.by_name {
+        for group in self.by_name.values_mut() {
             let owners = group.owners(cx.placement);
             let is_live = |incarnation: &u64| cx.placement.members().live(Incarnation(*incarnation)).is_some();
             group.problems.retain(|incarnation, _| is_live(incarnation));
@@ -87,7 +84,7 @@ impl Groups {
                 group.cut_again(index);
             }
             if !group.is_recovering() && group.cut.is_none() {
-                group.between_cuts(name, &owners, cx);
+                group.between_cuts(&owners, cx);
             }
             if group.open().is_empty() {
                 group.closed_since.get_or_insert(index);
@@ -95,6 +92,16 @@ impl Groups {
                 (group.closed_since, group.saved) = (None, false);
             }
         }
+    }
+
+    /// The cuts that [`Self::advance`] has begun in this record, for the caller to add their tables, packages and topics. Each comes
+    /// after its group's name and sets, and the store and folder that it goes to.
+    pub(crate) fn new_cuts(&mut self, index: u64) -> impl Iterator<Item = (&str, &[u16], [&str; 2], &mut Cut)> {
+        self.by_name.iter_mut().filter(move |(_, group)| group.last_cut == index).filter_map(|(name, group)| {
+            let cut = group.cut.as_mut()?;
+            let store = group.moving_to.as_ref().filter(|_| cut.is_moving).unwrap_or(&group.store);
+            Some((name.as_str(), &group.sets[..], [store.id.as_str(), &group.prefix], cut))
+        })
     }
 }
 
@@ -123,7 +130,7 @@ impl Group {
         })
     }
 
-    fn between_cuts(&mut self, name: &str, owners: &Owners, cx: &mut Context<'_>) {
+    fn between_cuts(&mut self, owners: &Owners, cx: &mut Context<'_>) {
         let index = cx.index;
         let journals = self.records(cx.placement).any(|set| set.definition.durability == Durability::Journal);
         for &incarnation in owners.shards.keys().filter(|_| journals) {
@@ -142,15 +149,13 @@ impl Group {
         // The cut covers the whole stream of a node that has given all its shards away.
         self.writers.retain(|incarnation, _| journals && owners.shards.contains_key(incarnation));
         let sets = self.records(cx.placement).map(|set| set.definition.clone().into_stored(set.set)).collect();
-        let is_moving = self.can_move(cx.placement);
-        let store = self.moving_to.as_ref().filter(|_| is_moving).unwrap_or(&self.store);
         self.cut = Some(Cut {
             sets,
-            is_moving,
-            topics: cx.topics.at_cut(name, &store.id, &self.prefix),
+            is_moving: self.can_move(cx.placement),
+            topics: Vec::new(),
             moved: Staged::new(),
-            packages: cx.packages.used_by(&self.sets, cx.placement),
-            tables: cx.tables.read_by(&self.sets, cx.placement),
+            packages: Vec::new(),
+            tables: Vec::new(),
             uploads: owners.shards.keys().map(|&owner| (owner, None)).collect(),
         });
         (self.last_cut, self.cut_wanted) = (index, false);

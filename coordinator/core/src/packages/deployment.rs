@@ -4,9 +4,9 @@
 //! to that, the state rehearses the rest on a copy of itself. The switch waits for those [`Step`]s, which `state::deployments` takes.
 
 use super::{Context, Packages, Switch, Uploaded, sets_of};
-use crate::Rules;
 use crate::groups::Groups;
 use crate::placement::{Placement, SetRecord};
+use crate::rules::Rules;
 use ringfleet_abi::SetId;
 use ringfleet_control::credentials::Holder;
 use ringfleet_control::durability::StoreReport;
@@ -152,7 +152,7 @@ impl Uploaded {
         let is_abandoned = |set: &&SetRecord| {
             deployment.recreates(set, cx.groups)
                 && cx.groups.is_recovering(set)
-                && !cx.groups.has_uncommitted(set, *since, cx.placement, cx.topics)
+                && !cx.groups.has_uncommitted(set, *since, cx.placement, &cx.topics.groups())
         };
         deployment.abandoned = sets_of(cx.placement, name).filter(is_abandoned).map(|set| set.set).collect();
         let mut cause = None;

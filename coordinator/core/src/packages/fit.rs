@@ -1,7 +1,7 @@
 //! Whether a staged version fits the cluster. A set cannot go back once its states are converted, so this is decided before.
 
 use super::{Context, Held, Network, Packages, Switch, sets_of};
-use crate::placement::Planning;
+use crate::placement::{Constraints, Planning};
 use ringfleet_control::packages::{Description, TypePhase};
 use ringfleet_control::tenants::full_name;
 use std::collections::BTreeMap;
@@ -57,5 +57,6 @@ fn misfit_of_sets(name: &str, description: &Description, cx: &Context<'_>) -> Op
             read.insert(table, version.bytes);
         }
     }
-    Planning::new(cx.placement, cx.groups, cx.tables, cx.tenants).lack_for(name, description, &read)
+    let (groups, tables, tenants) = (cx.groups.constraints(), cx.tables.constraints(), cx.tenants.constraints());
+    Planning::new(cx.placement, &Constraints { groups, tables, tenants }).lack_for(name, description, &read)
 }

@@ -1,9 +1,9 @@
 //! Keeps what a type's versions and sets have been through, and which version a rollback returns to.
 
 use super::{Packages, Uploaded, Version, sets_of};
-use crate::Rules;
 use crate::groups::Groups;
 use crate::placement::{Placement, SetRecord};
+use crate::rules::Rules;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::history::{Applied, ConversionReport, History, KeptVersion, SetHistory, TypeHistory};
 use ringfleet_control::packages::{StoredPackage, VERSIONS_KEPT};

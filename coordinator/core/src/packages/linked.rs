@@ -3,8 +3,8 @@
 //! A rollout compares a build only with those that run. A timer outlives them, so a set remembers what it has handled before.
 
 use super::Packages;
-use crate::Rules;
 use crate::placement::Placement;
+use crate::rules::Rules;
 use ringfleet_control::layouts::{EARLIER_LAYOUTS_MAX, MessageLayout};
 use ringfleet_control::{Refusal, RefusalCode, TypeReport};
 use std::collections::BTreeMap;

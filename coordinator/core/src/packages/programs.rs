@@ -4,7 +4,7 @@
 //! nodes see only the kind and the size of what it sends. So a type remembers what it has served, even after its deletion.
 
 use super::{Context, Uploaded, sets_of};
-use crate::Rules;
+use crate::rules::Rules;
 use ringfleet_control::layouts::{EARLIER_LAYOUTS_MAX, MessageLayout, Recipient};
 use ringfleet_control::packages::Description;
 

@@ -5,7 +5,8 @@ use super::history::are_followed;
 use super::{Context, Held, Packages, Switch, Uploaded, Version, sets_of};
 use crate::names::list;
 use crate::placement::Placement;
-use crate::{Rules, validate};
+use crate::rules::Rules;
+use crate::validate;
 use ringfleet_abi::Incarnation;
 use ringfleet_control::packages::{
     ChangeOptions, Description, PACKAGE_BYTES_MAX, PACKAGES_BYTES_MAX, PackageReport, PackageVerb, Progress,

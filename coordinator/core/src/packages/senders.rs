@@ -4,8 +4,8 @@
 //! stop reading it.
 
 use super::{Context, Held, Packages};
-use crate::Rules;
 use crate::placement::Placement;
+use crate::rules::Rules;
 use crate::security::Tenants;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_abi::limits::MESSAGE_BYTES_MAX;

@@ -2,9 +2,9 @@
 
 use super::history::are_followed;
 use super::{Held, Packages, Uploaded, sets_of};
-use crate::Rules;
 use crate::groups::Groups;
 use crate::placement::Placement;
+use crate::rules::Rules;
 use ringfleet_control::packages::{
     HeldPackage, PackageBytes, PackageViews, StoredPackage, TypePhase, TypeSwitch, UploadedType,
 };

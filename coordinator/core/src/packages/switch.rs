@@ -4,10 +4,10 @@
 //! states until they see the version as current, and no shard moves and no checkpoint is cut meanwhile.
 
 use super::{Context, Packages, Uploaded, sets_of};
-use crate::Rules;
 use crate::changes::Part;
 use crate::groups::{Groups, Hold};
 use crate::placement::{Member, Placement, SetRecord};
+use crate::rules::Rules;
 use ringfleet_abi::{Incarnation, SetId};
 use ringfleet_control::ShardState;
 use ringfleet_control::packages::{Progress, TypePhase, VERSIONS_KEPT};

@@ -6,10 +6,9 @@
 //!
 //! A restored set acts by itself, through its timers and its journal, and other actors answer it. So it gets no owners until it is shown.
 
-use super::{Context, Member, Placement, SetRecord};
-use crate::Rules;
+use super::{Constraints, Context, Member, Placement, SetRecord};
 use crate::changes::Part;
-use crate::groups::Groups;
+use crate::rules::Rules;
 use ringfleet_abi::{Incarnation, SetId, ShardId};
 use ringfleet_control::durability::GroupView;
 use ringfleet_control::{MigrationView, NodeView, SetState, ViewChange};
@@ -23,8 +22,8 @@ impl SetRecord {
     }
 
     /// Whether its pending shards must stay so until it is shown.
-    pub(super) fn awaits_routes(&self, groups: &Groups) -> bool {
-        self.is_announced() && groups.is_recovering(self)
+    pub(super) fn awaits_routes(&self, constraints: &Constraints<'_>) -> bool {
+        self.is_announced() && constraints.is_recovering(self)
     }
 }
 
@@ -57,7 +56,7 @@ impl Placement {
     fn show_where(&mut self, is_due: impl Fn(&SetRecord) -> bool, cx: &mut Context<'_>) {
         let mut can_place = false;
         for set in self.sets.by_id.values_mut().filter(|set| set.is_announced() && is_due(set)) {
-            can_place |= set.awaits_routes(cx.groups);
+            can_place |= set.awaits_routes(cx.constraints);
             set.placement.is_announced = false;
             // A client's delta must have everything that its directory has lacked.
             let shards = self.shards.of(SetId(set.set)).map(|(shard, _)| Part::Shard(ShardId::pack(shard)));

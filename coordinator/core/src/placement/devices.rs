@@ -13,7 +13,6 @@
 
 use super::{Context, Placement};
 use crate::changes::Part;
-use crate::command::Outcome;
 use ringfleet_control::{Refusal, RefusalCode};
 
 record! {
@@ -39,7 +38,7 @@ impl DeviceState {
 
 impl Placement {
     /// A device's loss or return, by its node's word. What is older than what is known is passed over, as is everything of an incarnation
-    /// that is gone.
+    /// that is gone. Returns whether the device has changed; its shards are then pending.
     pub(crate) fn device_changed(
         &mut self,
         incarnation: u64,
@@ -47,9 +46,9 @@ impl Placement {
         generation: u32,
         up: bool,
         cx: &mut Context<'_>,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<bool, Refusal> {
         let Some(member) = self.members.live_mut(incarnation) else {
-            return Ok(Outcome::Done);
+            return Ok(false);
         };
         let (node, name, count) = (member.node, member.name.clone(), member.device_states.len());
         let Some(state) = member.device_states.get_mut(usize::from(device)) else {
@@ -58,7 +57,7 @@ impl Placement {
         };
         let before = *state;
         if generation < before.generation || (generation == before.generation && up == before.up) {
-            return Ok(Outcome::Done);
+            return Ok(false);
         }
         if generation == before.generation && up {
             let message = format!(
@@ -74,7 +73,6 @@ impl Placement {
         if up {
             self.capacity_added(cx.index);
         }
-        self.place_pending(cx);
-        Ok(Outcome::Done)
+        Ok(true)
     }
 }

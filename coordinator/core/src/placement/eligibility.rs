@@ -158,9 +158,10 @@ impl<'a> Planning<'a> {
         };
         let cordons = member.placement.cordons.iter().filter(|cordon| cordon.device.is_none_or(|only| only == device));
         let knows_all_sets = report.kind == DeviceKind::Cpu || member.placement.profile.large_clusters;
+        let group = || self.constraints.group(set);
         Some(if !set.allows(member) {
             Obstacle::NotListed
-        } else if self.tenants.excludes(set, member) {
+        } else if self.constraints.is_reserved(set, member) {
             Obstacle::Reserved
         } else if let (DeviceChoice::Gpu, DeviceKind::Cpu) | (DeviceChoice::Cpu, DeviceKind::Gpu) =
             (set.definition.device, report.kind)
@@ -172,13 +173,13 @@ impl<'a> Planning<'a> {
             Obstacle::Cordoned(mode)
         } else if !carries_type(set, member) {
             Obstacle::OtherCode
-        } else if self.groups.of(set).is_some_and(|group| !member.has_store(group.store())) {
+        } else if group().is_some_and(|group| !member.has_store(group.store)) {
             Obstacle::OtherStore
         } else if set.has_key_texts() && !member.keeps_key_texts() {
             Obstacle::NoKeyTexts
-        } else if !member.placement.packed_journal && self.groups.of(set).is_some_and(|it| it.has_packed_journal()) {
+        } else if !member.placement.packed_journal && group().is_some_and(|it| it.packed_journal) {
             Obstacle::OldJournal(2)
-        } else if !member.implements(Rules::V5) && self.groups.of(set).is_some_and(|it| it.has_long_runs()) {
+        } else if !member.implements(Rules::V5) && group().is_some_and(|it| it.long_runs) {
             Obstacle::OldJournal(3)
         } else if !knows_all_sets && self.sets.by_id.range(..set.set).nth(GPU_SETS_MAX as usize - 1).is_some() {
             Obstacle::TooManySets
@@ -186,7 +187,7 @@ impl<'a> Planning<'a> {
             Obstacle::Quarantined
         } else if let Some(obstacle) = self.placement.type_obstacle(set, member) {
             obstacle
-        } else if let Some(obstacle) = self.tables.obstacle(set, member, self.placement) {
+        } else if let Some(obstacle) = self.constraints.tables.obstacle(set, member, self.placement) {
             obstacle
         } else {
             let failure =

@@ -11,7 +11,7 @@
 //! Time is an argument, in nanoseconds of one monotonic clock; nothing of [`Gathering`] is stored or sent.
 
 use super::{Context, Placement};
-use crate::command::Outcome;
+use crate::outcome::Outcome;
 use ringfleet_control::ShardState;
 
 /// Nobody has joined for so long: who is missing does not come soon. Several tries to join fit in.

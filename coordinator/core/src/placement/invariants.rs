@@ -1,7 +1,6 @@
 //! What holds for the placement after every record. An error is the sentence that does not hold, with its contract label.
 
-use super::{Placement, Residence};
-use crate::groups::Groups;
+use super::{Constraints, Placement, Residence};
 use ringfleet_abi::{SetId, ShardId};
 use ringfleet_control::{SetState, ShardState};
 use std::collections::BTreeSet;
@@ -89,7 +88,7 @@ impl Placement {
     }
 
     /// What must hold between a placement and a later one.
-    pub(crate) fn check_since(&self, before: &Self, groups: &Groups) -> Result<(), String> {
+    pub(crate) fn check_since(&self, before: &Self, constraints: &Constraints<'_>) -> Result<(), String> {
         if self.sets.last_id < before.sets.last_id || self.members.last_id < before.members.last_id {
             return Err("C1: a counter went back".to_owned());
         }
@@ -109,8 +108,8 @@ impl Placement {
                 quarantined(before) && quarantined(self)
             };
             // A recovery raises the epochs of shards that stay where they are.
-            let stays =
-                record.owner == old.owner && self.sets.get(shard.set.0).is_some_and(|set| groups.is_recovering(set));
+            let stays = record.owner == old.owner
+                && self.sets.get(shard.set.0).is_some_and(|set| constraints.is_recovering(set));
             if record.epoch > old.epoch && !stays && record.owner.as_ref().is_some_and(kept_away) {
                 return Err(format!("C6: {shard} was placed on a quarantined node"));
             }

@@ -124,7 +124,7 @@ impl<'a> Inventory<'a> {
         let (devices, homes, followers) = Default::default();
         let mut inventory = Self { planning, devices, homes, looks_ahead: false, followers };
         for member in planning.members.alive() {
-            let table_bytes = planning.tables.bytes_on(member, planning.sets);
+            let table_bytes = planning.constraints.tables.bytes_on(member, planning.sets);
             let devices = member.devices.iter().zip(planner::islands(&member.devices));
             for (report, island) in devices.filter(|(report, _)| member.is_up(report.index)) {
                 let device = Device { used_bytes: table_bytes, ..Device::empty(member, report, island) };

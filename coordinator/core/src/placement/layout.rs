@@ -300,7 +300,7 @@ impl Placement {
         for (shard, _) in self.shards.all().filter(|(_, record)| record.state == ShardState::Pending) {
             pending.entry(shard.set.0).or_default().push(shard.pack());
         }
-        pending.retain(|set, _| !self.sets[*set].awaits_routes(cx.groups));
+        pending.retain(|set, _| !self.sets[*set].awaits_routes(cx.constraints));
         if pending.is_empty() {
             return;
         }

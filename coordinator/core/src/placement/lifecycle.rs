@@ -8,9 +8,9 @@
 use super::inventory::Inventory;
 use super::loads::Loads;
 use super::planner;
-use super::{Context, Placement, Residence, SetRecord};
+use super::{Context, Event, Placement, Residence, SetRecord};
 use crate::changes::Part;
-use crate::command::Outcome;
+use crate::outcome::Outcome;
 use crate::rules::Rules;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 impl Placement {
     /// Adds the set of [`Self::new_set`], with pending shards.
     pub(crate) fn create_set(&mut self, mut record: SetRecord, cx: &mut Context<'_>) {
-        record.placement.is_announced = cx.rules >= crate::Rules::V5 && !is_on(Mutant::SetShownEarly);
+        record.placement.is_announced = cx.rules >= Rules::V5 && !is_on(Mutant::SetShownEarly);
         let (set, shards) = (record.set, record.definition.shards);
         self.sets.last_id = set;
         self.sets.by_id.insert(set, record);
@@ -37,7 +37,9 @@ impl Placement {
         cx: &mut Context<'_>,
     ) -> Result<Outcome, Refusal> {
         let Some(old) = self.sets.get(set).cloned() else { panic!("C1: set {set} was just found") };
-        if old.state == SetState::Deleting || cx.groups.is_deleting(&old) {
+        if old.state == SetState::Deleting
+            || cx.constraints.group(&old).is_some_and(|it| it.deleting.contains_key(&set))
+        {
             let message = format!("set `{}` is being deleted; apply it again when it is gone", old.name());
             return Err(Refusal::new(RefusalCode::SetDeleting, message));
         }
@@ -159,7 +161,7 @@ impl Placement {
             }
             Err(refusal) => return Err(refusal),
         };
-        cx.groups.leave(cx.index, &self.sets[set]);
+        cx.tell_group(&self.sets[set], Event::Deleted);
         if let Some(record) = self.sets.by_id.get_mut(&set) {
             record.state = SetState::Deleting;
         }

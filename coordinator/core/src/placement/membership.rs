@@ -10,14 +10,12 @@
 //! An incarnation is the index of the record that admitted it: unique, growing, never given again, and comparable with
 //! the placement index (`NodeView::fence`).
 
-use super::{Context, DeviceState, NodePlacement, Placement, Residence};
+use super::{Context, DeviceState, NodePlacement, NodeTables, Placement, Residence};
 use crate::changes::Part;
-use crate::command::{CommandBody, Outcome};
-use crate::groups;
 use crate::limits::GONE_KEPT;
 use crate::names::list;
+use crate::outcome::Outcome;
 use crate::rules::Rules;
-use crate::tables::NodeTables;
 use crate::validate;
 use ringfleet_abi::Incarnation;
 use ringfleet_abi::hash::fnv1a64;
@@ -143,6 +141,15 @@ impl Member {
     }
 }
 
+/// Stores that a group remembers having left, and that a node is remembered to have opened.
+const STORES_MAX: usize = 64;
+
+pub(crate) fn remember_store(stores: &mut Vec<String>, id: &str) {
+    stores.retain(|known| known != id);
+    stores.push(id.to_owned());
+    stores.drain(..stores.len().saturating_sub(STORES_MAX));
+}
+
 /// A join as the rules in effect read it.
 pub(crate) struct Join<'a> {
     pub(crate) name: &'a str,
@@ -161,52 +168,6 @@ pub(crate) struct Join<'a> {
     pub(crate) is_upgraded: bool,
     /// The newest rules whose features it implements, if it joins under [`Rules::V5`] or later. Otherwise 0.
     pub(crate) rules: u16,
-}
-
-impl<'a> Join<'a> {
-    /// `None` if the command is no join.
-    pub(crate) fn of(body: &'a CommandBody, rules: Rules) -> Option<Self> {
-        let CommandBody::Join {
-            name,
-            boot,
-            data_addr,
-            http_addr,
-            devices,
-            types,
-            store,
-            large_clusters,
-            packed_journal,
-            tables,
-            wide_types,
-            rules: implemented,
-        } = body
-        else {
-            return None;
-        };
-        let is_current = *packed_journal && rules >= Rules::V3;
-        let mut types = types.clone();
-        if is_current && !wide_types.is_empty() {
-            types.extend_from_slice(wide_types);
-            types.sort_by(|one, other| one.name.cmp(&other.name));
-        }
-        let (boot, store, large_clusters) = (*boot, store.as_ref(), *large_clusters);
-        let tables = if rules >= Rules::V3 { &tables[..] } else { &[] };
-        let is_upgraded = is_current && rules >= Rules::V4 && *implemented >= Rules::V4 as u16;
-        Some(Self {
-            name,
-            boot,
-            data_addr,
-            http_addr,
-            devices,
-            types,
-            store,
-            tables,
-            large_clusters,
-            is_current,
-            is_upgraded,
-            rules: if is_upgraded && rules >= Rules::V5 { *implemented } else { 0 },
-        })
-    }
 }
 
 /// The nodes that are alive or remembered.
@@ -387,15 +348,6 @@ impl Members {
         );
         Ok((node, incarnation))
     }
-
-    fn forget_gone(&mut self) {
-        let mut gone: Vec<(u64, u32)> = self.all().filter(|m| !m.is_alive()).map(|m| (m.since_index, m.node)).collect();
-        gone.sort_unstable();
-        let surplus = gone.len().saturating_sub(GONE_KEPT);
-        for (_, node) in gone.into_iter().take(surplus) {
-            self.by_id.remove(&node);
-        }
-    }
 }
 
 impl Placement {
@@ -452,8 +404,8 @@ impl Placement {
         Outcome::Done
     }
 
-    /// Whatever they owned is placed elsewhere, empty, at the next epoch. Nothing to do for those that are gone already.
-    pub(crate) fn members_gone(&mut self, incarnations: &[u64], state: MemberState, cx: &mut Context<'_>) -> Outcome {
+    /// Leaves whatever they owned pending. Returns false if all of them are gone already.
+    pub(crate) fn members_gone(&mut self, incarnations: &[u64], state: MemberState, cx: &mut Context<'_>) -> bool {
         let is_going = |member: &&mut Member| member.is_alive() && incarnations.contains(&member.incarnation);
         let mut is_changed = false;
         for member in self.members.by_id.values_mut().filter(is_going) {
@@ -463,16 +415,25 @@ impl Placement {
         }
         if is_changed {
             self.orphan_shards(|owner| incarnations.contains(&owner.incarnation), cx);
-            self.place_pending(cx);
-            self.members.forget_gone();
         }
-        Outcome::Done
+        is_changed
+    }
+
+    /// Forgets the nodes that have been gone longest, beyond [`GONE_KEPT`].
+    pub(crate) fn forget_gone(&mut self) {
+        let mut gone: Vec<(u64, u32)> =
+            self.members.all().filter(|m| !m.is_alive()).map(|m| (m.since_index, m.node)).collect();
+        gone.sort_unstable();
+        let surplus = gone.len().saturating_sub(GONE_KEPT);
+        for (_, node) in gone.into_iter().take(surplus) {
+            self.members.by_id.remove(&node);
+        }
     }
 
     /// A node has opened the store of a group, and may get that group's shards.
     pub(crate) fn store_opened(&mut self, incarnation: u64, store: &str, cx: &mut Context<'_>) {
         if let Some(member) = self.members.live_mut(incarnation) {
-            groups::remember_store(&mut member.placement.opened_stores, store);
+            remember_store(&mut member.placement.opened_stores, store);
             self.capacity_added(cx.index);
             self.place_pending(cx);
         }

@@ -5,7 +5,7 @@
 use super::inventory::Inventory;
 use super::{Context, Move, Placement, Planning, Residence, Shards};
 use crate::changes::{Changes, Part};
-use crate::command::Outcome;
+use crate::outcome::Outcome;
 use ringfleet_abi::ShardId;
 use ringfleet_control::limits::MIGRATIONS_MAX;
 use ringfleet_control::{
@@ -161,7 +161,8 @@ impl Placement {
     /// Applies one report. It counts only from the right end and in the right phase, so repeats are harmless.
     pub(super) fn migration_reported(&mut self, incarnation: u64, report: &MigrationReport, cx: &mut Context<'_>) {
         let Some(migration) = self.migrations.active.get(&report.id) else { return };
-        let is_durable = self.sets.get(migration.plan.shard_id().set.0).is_some_and(|set| cx.groups.of(set).is_some());
+        let is_durable =
+            self.sets.get(migration.plan.shard_id().set.0).is_some_and(|set| cx.constraints.group(set).is_some());
         let Some(migration) = self.migrations.active.get_mut(&report.id) else { return };
         let plan = migration.plan;
         let from_source = migration.source.incarnation == incarnation && !migration.source_done;

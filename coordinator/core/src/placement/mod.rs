@@ -11,12 +11,13 @@
 //! | `shards` | residences; the only place where epochs are raised |
 //! | `migrations` | the state machine of live migration (C8) |
 //! | `gathering` | how long pending shards wait while nodes join |
+//! | `constraints`, `node_tables` | what groups, tenants and tables demand of placement, and what groups are told |
 //! | `eligibility`, `holds` | why a device may not take a set; a node that keeps failing waits for shards |
 //! | `inventory`, `layout` | memory and shards of every device; a worker for each shard, by the set's policy |
 //! | [`planner`] | the arithmetic: which worker a shard goes to, and which shards move when a set is scaled |
 //! | `loads` | what the workers own, for [`Rules::V1`] and for moves that discard state |
 //! | `requests` | the commands that change placement |
-//! | `lists`, `status` | what operators are told: nodes and sets; drain progress, dry runs, why shards wait |
+//! | `status` | what operators are told: drain progress, dry runs, why shards wait |
 //! | `invariants` | what holds after every record |
 //! | `stored` | the form in a snapshot |
 //! | `balancer`, `skew` | the leader's queue of moves, its timeouts and load measurements; not part of the log |
@@ -27,6 +28,7 @@
 mod admission;
 mod announcements;
 mod balancer;
+mod constraints;
 mod devices;
 mod eligibility;
 mod followers;
@@ -36,10 +38,10 @@ mod invariants;
 mod inventory;
 mod layout;
 mod lifecycle;
-mod lists;
 mod loads;
 mod membership;
 mod migrations;
+mod node_tables;
 pub mod planner;
 mod replacement;
 mod requests;
@@ -53,13 +55,15 @@ mod uploaded;
 
 pub use announcements::Announced;
 pub use balancer::Balancer;
+pub(crate) use constraints::{Constraints, Event, GroupConstraints, TenantConstraints};
 pub use devices::DeviceState;
-pub(crate) use eligibility::Obstacle;
+use eligibility::Obstacle;
 pub use gathering::Gathering;
 pub use inventory::gpu_shard_bytes;
-pub(crate) use membership::{Join, Members};
+pub(crate) use membership::{Join, Members, remember_store};
 pub use membership::{Member, MemberState};
 pub(crate) use migrations::Migrations;
+pub(crate) use node_tables::{NodeTables, TableConstraints, TableLoad};
 pub use sets::SetRecord;
 pub(crate) use sets::Sets;
 pub(crate) use shards::Shards;
@@ -67,10 +71,7 @@ pub use shards::{Residence, ShardRecord};
 pub(crate) use stored::Stored;
 
 use crate::changes::{Changes, Part};
-use crate::groups::Groups;
 use crate::rules::Rules;
-use crate::security::Tenants;
-use crate::tables::{NodeTables, Tables};
 use ringfleet_abi::ShardId;
 use ringfleet_control::{Cordon, CordonMode, Destination, MigrationReport, MoveCause, NodeProfile, Released};
 
@@ -90,10 +91,9 @@ pub(crate) struct Context<'a> {
     pub(crate) index: u64,
     pub(crate) rules: Rules,
     pub(crate) changes: &'a mut Changes,
-    /// Told when a durable shard loses its owner, and when its set is deleted.
-    pub(crate) groups: &'a mut Groups,
-    pub(crate) tables: &'a Tables,
-    pub(crate) tenants: &'a Tenants,
+    pub(crate) constraints: &'a Constraints<'a>,
+    /// In order, each after the id of its set.
+    pub(crate) events: Vec<(u16, Event)>,
 }
 
 impl Context<'_> {
@@ -101,12 +101,17 @@ impl Context<'_> {
         self.changes.note(self.index, part);
     }
 
+    /// Tells the set's group, and returns whether there is one.
+    fn tell_group(&mut self, set: &SetRecord, event: Event) -> bool {
+        self.constraints.group(set).inspect(|_| self.events.push((set.set, event))).is_some()
+    }
+
     fn planning<'a>(&'a self, placement: &'a Placement) -> Planning<'a> {
-        Planning::new(placement, self.groups, self.tables, self.tenants)
+        Planning::new(placement, self.constraints)
     }
 }
 
-/// The placement, with the other parts that limit where shards may go. Planning changes nothing.
+/// The placement, with its constraints. Planning changes nothing.
 #[derive(Clone, Copy)]
 pub(crate) struct Planning<'a> {
     placement: &'a Placement,
@@ -114,15 +119,13 @@ pub(crate) struct Planning<'a> {
     sets: &'a Sets,
     shards: &'a Shards,
     migrations: &'a Migrations,
-    groups: &'a Groups,
-    tables: &'a Tables,
-    tenants: &'a Tenants,
+    constraints: &'a Constraints<'a>,
 }
 
 impl<'a> Planning<'a> {
-    pub(crate) fn new(placement: &'a Placement, groups: &'a Groups, tables: &'a Tables, tenants: &'a Tenants) -> Self {
+    pub(crate) fn new(placement: &'a Placement, constraints: &'a Constraints<'a>) -> Self {
         let Placement { members, sets, shards, migrations, gathering: _ } = placement;
-        Self { placement, members, sets, shards, migrations, groups, tables, tenants }
+        Self { placement, members, sets, shards, migrations, constraints }
     }
 
     pub(crate) const fn placement(&self) -> &'a Placement {
@@ -132,12 +135,12 @@ impl<'a> Planning<'a> {
     /// Why no shard of the set can move for now.
     fn standstill(&self, set: u16) -> Option<&'static str> {
         let set = self.sets.get(set)?;
-        let recovers = self.groups.is_recovering(set).then_some("its group is recovering");
+        let recovers = self.constraints.is_recovering(set).then_some("its group is recovering");
         recovers.or(set.placement.is_fixed.then_some("its type is being changed"))
     }
 
     fn is_recovering(&self, set: u16) -> bool {
-        self.sets.get(set).is_some_and(|set| self.groups.is_recovering(set))
+        self.sets.get(set).is_some_and(|set| self.constraints.is_recovering(set))
     }
 }
 
@@ -212,9 +215,8 @@ record! {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         upgraded: bool,
         /// The newest rules whose features it implements, if it has said so under rules 5 or later. Otherwise 0.
-        #[serde(default, skip_serializing_if = "crate::command::is_zero")]
+        #[serde(default, skip_serializing_if = "crate::rules::is_zero")]
         rules: u16,
-        /// Stored with the member, and opaque outside `tables`.
         #[serde(default, skip_serializing_if = "NodeTables::is_empty")]
         pub(crate) tables: NodeTables,
         /// The uploaded types that it has not loaded, each with the reason if that has failed.

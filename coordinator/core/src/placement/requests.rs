@@ -2,9 +2,9 @@
 
 use super::inventory::Inventory;
 use super::{
-    Context, Member, Move, NodePlacement, Obstacle, Placement, PlacementCommand, Planning, Residence, SetRecord,
+    Context, Event, Member, Move, NodePlacement, Obstacle, Placement, PlacementCommand, Planning, Residence, SetRecord,
 };
-use crate::command::Outcome;
+use crate::outcome::Outcome;
 use crate::validate;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
 use ringfleet_control::limits::{MIGRATIONS_MAX, TYPES_MAX};
@@ -124,7 +124,7 @@ impl Placement {
         self.place_pending(cx);
     }
 
-    /// Places shards again that their devices could not take. They never ran there, so no state is lost.
+    /// Vacates shards that their devices could not take, and leaves them pending. They never ran there, so no state is lost.
     fn shards_failed(&mut self, incarnation: u64, shards: &[Released], cx: &mut Context<'_>) {
         for failed in shards {
             let shard = ShardId::new(SetId(failed.set), ShardIndex(failed.index));
@@ -133,11 +133,11 @@ impl Placement {
             if let Some(owner) = owner.filter(|owner| owner.incarnation == incarnation) {
                 let reason = "it is out of memory or cannot run the actor type";
                 self.members.note_failure(cx.index, owner, shard.set, reason, true);
-                cx.groups.shard_failed(cx.index, &self.sets[shard.set.0], &self.members[owner.node], owner.device);
+                let cause = format!("device {}/{} could not take a shard", self.members[owner.node].name, owner.device);
+                cx.tell_group(&self.sets[shard.set.0], Event::ShardFailed { cause });
                 self.vacate(shard, cx);
             }
         }
-        self.place_pending(cx);
     }
 
     fn cordon(
@@ -182,7 +182,7 @@ impl Placement {
 
 impl Planning<'_> {
     fn plan_move(&self, name: &str, index: u16, to: &Destination) -> Result<Move, Refusal> {
-        let check = if self.tenants.is_shared() { validate::full_name } else { validate::name };
+        let check = if self.constraints.tenants.is_shared { validate::full_name } else { validate::name };
         check("set name", name)?;
         let set = &self.sets[self.sets.active(name)?];
         if index >= set.definition.shards {

@@ -11,9 +11,9 @@
 //! At most one owner per epoch: an owner is written only by `settle`, only on a pending shard, with an epoch that is one
 //! higher than every earlier one of that shard.
 
-use super::{Context, Move, Placement};
+use super::{Context, Event, MemberState, Move, Placement};
 use crate::changes::{Changes, Part};
-use crate::command::Outcome;
+use crate::outcome::Outcome;
 use crate::rules::Rules;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Epoch, SetId, ShardId, ShardIndex};
@@ -187,7 +187,7 @@ impl Placement {
     pub(super) fn vacate(&mut self, shard: ShardId, cx: &mut Context<'_>) {
         let set = self.sets.get(shard.set.0);
         if let (Some(set), Some(owner)) = (set, self.shards.get(shard).and_then(|record| record.owner)) {
-            cx.groups.remember_owner(set, shard, owner);
+            cx.tell_group(set, Event::Vacated { shard, incarnation: owner.incarnation });
         }
         if set.is_some_and(|set| set.state == SetState::Active) {
             return self.shards.make_pending(cx.index, shard, cx.changes);
@@ -214,7 +214,12 @@ impl Placement {
             let ShardRecord { state, owner, .. } = self.shards.by_id[&shard.pack()];
             let recovers = owner.is_some_and(|owner| {
                 let (set, member) = (&self.sets[shard.set.0], &self.members[owner.node]);
-                cx.groups.recover_shard(cx.index, set, member, owner.device)
+                let cause = match member.state {
+                    MemberState::Alive => format!("device {}/{} was lost", member.name, owner.device),
+                    MemberState::Lost => format!("node {} was lost", member.name),
+                    MemberState::Left => format!("node {} stopped", member.name),
+                };
+                cx.tell_group(set, Event::ShardLost { cause })
             });
             self.shards.lost += u64::from(cx.rules >= Rules::V2 && state == ShardState::Resident && !recovers);
             self.vacate(shard, cx);

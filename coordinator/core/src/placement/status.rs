@@ -110,7 +110,7 @@ impl Planning<'_> {
         for info in infos.iter_mut().filter(|info| info.state == SetState::Active) {
             let set = &self.sets[info.set];
             info.moving = self.migrations.count_of_set(info.set) as u32;
-            if set.awaits_routes(self.groups) || info.pending == 0 && !self.is_unsettled(set) {
+            if set.awaits_routes(self.constraints) || info.pending == 0 && !self.is_unsettled(set) {
                 continue;
             }
             let inventory = inventory.get_or_insert_with(|| Inventory::looking_ahead(*self));

@@ -29,7 +29,8 @@ impl Planning<'_> {
         }
         growth.into_iter().find_map(|(at, more)| {
             let (device, member) = (&inventory.devices[&at], inventory.devices[&at].member);
-            let mut new = tables.iter().filter(|(table, _)| !self.tables.is_held_on(table, member, self.sets));
+            let mut new =
+                tables.iter().filter(|(table, _)| !self.constraints.tables.is_held_on(table, member, self.sets));
             let (more, free) =
                 (new.clone().fold(more, |sum, (_, bytes)| sum.saturating_add(*bytes)), device.free_bytes());
             if let Some((table, _)) = new.next().filter(|_| member.store().is_none()) {

@@ -2,7 +2,7 @@
 
 mod backup;
 
-use crate::command::Outcome;
+use crate::outcome::Outcome;
 use ringfleet_control::SetChange;
 use ringfleet_control::audit::{
     AuditEntry, AuditEvent, AuditLog, AuditPage, DETAIL_BYTES_MAX, ENTRIES_KEPT, Link, Origin, PAGE_ENTRIES_MAX,

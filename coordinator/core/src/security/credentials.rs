@@ -2,7 +2,7 @@
 //!
 //! Nodes of earlier releases enforce neither, so none of them is a member while there is one.
 
-use crate::command::Outcome;
+use crate::outcome::Outcome;
 use crate::validate;
 use ringfleet_control::credentials::{
     Credential, CredentialChange, CredentialView, Holder, MESSAGES_PER_S_MIN, RATE_LIMITS_MAX, REASON_BYTES_MAX,

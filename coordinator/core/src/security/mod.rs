@@ -17,14 +17,12 @@ mod tenants;
 pub(crate) use audit::Audit;
 pub(crate) use credentials::Credentials;
 pub use sessions::{Session, Sessions};
-pub(crate) use tenants::{Growth, Tenants};
+pub(crate) use tenants::{Growth, TableSizes, Tenants};
 
 use crate::changes::Changes;
-use crate::command::{CommandBody, Outcome};
+use crate::outcome::Outcome;
 use crate::placement::{Join, Placement, Sets};
 use crate::rules::Rules;
-use crate::tables::Tables;
-use crate::topics::Topics;
 use ringfleet_control::Refusal;
 use ringfleet_control::audit::{AuditLog, Origin, Refused};
 use ringfleet_control::credentials::CredentialChange;
@@ -75,9 +73,8 @@ pub(crate) struct Context<'a> {
     pub(crate) request_ms: u64,
     pub(crate) changes: &'a mut Changes,
     pub(crate) placement: &'a Placement,
-    /// A tenant that has tables or topics cannot be deleted.
-    pub(crate) tables: &'a Tables,
-    pub(crate) topics: &'a Topics,
+    /// The names of all topics and tables. A tenant that has some cannot be deleted.
+    pub(crate) names: Vec<&'a str>,
 }
 
 impl Security {
@@ -122,9 +119,9 @@ impl Security {
         }
     }
 
-    /// Appends what came of an administrative request to the audit log.
-    pub(crate) fn record(&mut self, origin: &Origin, body: &CommandBody, outcome: &Outcome) {
-        self.audit.changed(origin, outcome, matches!(body, CommandBody::Security(SecurityCommand::Started)));
+    /// Appends what came of an administrative request to the audit log. `has_started`: the command is [`SecurityCommand::Started`].
+    pub(crate) fn record(&mut self, origin: &Origin, outcome: &Outcome, has_started: bool) {
+        self.audit.changed(origin, outcome, has_started);
     }
 
     /// Refuses a node of an earlier release, if there is anything that it would not enforce.

@@ -4,8 +4,8 @@
 //! session is forgotten that was opened or kept the longest ago. Clients keep theirs while they live: sessions in use outlast the others.
 
 use super::Security;
-use crate::command::Outcome;
 use crate::limits::{SESSION_AGE_KEPT, SESSIONS_KEPT};
+use crate::outcome::Outcome;
 use ringfleet_abi::SessionId;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::{Refusal, RefusalCode, Role};

@@ -4,7 +4,7 @@
 
 use super::ClusterState;
 use crate::packages::{Packages, Step, Successor};
-use crate::placement::{Placement, SetRecord};
+use crate::placement::{Placement, Planning, SetRecord};
 use crate::security::Growth;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::tenants::full_name;
@@ -42,11 +42,11 @@ impl ClusterState {
         }
         let before = (self.security.tenants(), &self.placement);
         if !is_on(Mutant::QuotaUnchecked) {
-            next.security.tenants().check_growth_since(before, &next.placement, &next.tables)?;
+            next.security.tenants().check_growth_since(before, &next.placement, &next.tables.sizes())?;
         }
         let is_new = |set: &SetRecord| set.set > self.placement.sets().last_id();
         next.placement.sets().all().filter(|set| is_new(set)).try_for_each(|set| self.check_tables(name, set))?;
-        next.planning().check_room(is_new)?;
+        Planning::new(&next.placement, &next.constraints()).check_room(is_new)?;
         Ok(successors)
     }
 
@@ -76,7 +76,7 @@ impl ClusterState {
             return Ok(());
         }
         self.placement.check_definition(new, self.rules)?;
-        self.security.tenants().check_set_quota(new, Growth::Any, &self.placement, &self.tables)?;
+        self.security.tenants().check_set_quota(new, Growth::Any, &self.placement, &self.tables.sizes())?;
         self.placement.new_set(index, new, self.rules).map(drop)
     }
 

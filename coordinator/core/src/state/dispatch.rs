@@ -1,16 +1,17 @@
-//! Dispatch from the state to placement, groups, tables, topics and security.
+//! Dispatch from the state to its parts.
 //!
-//! Each of these owns its state and never sees [`ClusterState`]. A `with_*` method lends it a context of the parts that it needs. A
-//! command that concerns several parts is sequenced here, and that order is part of the [`Rules`].
+//! Each part owns its state and never sees [`ClusterState`]. A `with_*` method lends it a context of the parts below it, and of values
+//! from those above. A command that concerns several parts is sequenced here, and that order is part of the [`Rules`].
 
 use super::ClusterState;
 use crate::changes::Part;
-use crate::command::{Command, CommandBody, Outcome};
+use crate::command::{Command, CommandBody};
 use crate::groups::{GroupCommand, Groups, Scheduler};
+use crate::outcome::Outcome;
 use crate::packages::PackageCommand;
-use crate::placement::{Balancer, Join, MemberState, Placement, PlacementCommand, Planning, SetRecord};
+use crate::placement::{Balancer, Constraints, Join, MemberState, Placement, PlacementCommand, Planning, SetRecord};
 use crate::rules::Rules;
-use crate::security::{Growth, SecurityCommand};
+use crate::security::{Growth, Security, SecurityCommand};
 use crate::tables::{TableCommand, Tables};
 use crate::topics::Topics;
 use crate::upkeep::Upkeep;
@@ -34,7 +35,7 @@ impl ClusterState {
             self.execute_for(index, &command.body, &origin.by.holder).into()
         };
         self.request_ms = 0;
-        self.security.record(origin, &command.body, &outcome);
+        self.security.record(origin, &outcome, command.body == CommandBody::Security(SecurityCommand::Started));
         outcome
     }
 
@@ -78,17 +79,19 @@ impl ClusterState {
                 self.rules = self.rules.max(*rules);
                 Ok(Outcome::Done)
             }
-            CommandBody::Join { .. } => self.join(index, &Join::of(body, self.rules).expect("the command is a join")),
+            CommandBody::Join { .. } => self.join(index, &body.join(self.rules).expect("the command is a join")),
             CommandBody::MembersLost { incarnations } => Ok(self.members_gone(index, incarnations, MemberState::Lost)),
             CommandBody::Leave { incarnation } => Ok(self.members_gone(index, &[*incarnation], MemberState::Left)),
             CommandBody::PlacePending => Ok(self.with_placement(index, Placement::end_gathering)),
             CommandBody::Quarantine { incarnation, offset_ms } => {
                 Ok(self.with_placement(index, |placement, cx| placement.quarantine(*incarnation, *offset_ms, cx)))
             }
-            &CommandBody::DeviceChanged { incarnation, device, generation, up } => self
-                .with_placement(index, |placement, cx| {
-                    placement.device_changed(incarnation, device, generation, up, cx)
-                }),
+            &CommandBody::DeviceChanged { incarnation, device, generation, up } => {
+                if self.with_placement(index, |it, cx| it.device_changed(incarnation, device, generation, up, cx))? {
+                    self.with_placement(index, Placement::place_pending);
+                }
+                Ok(Outcome::Done)
+            }
             CommandBody::ApplySet { .. } | CommandBody::ApplySetWithPolicy { .. } => {
                 let definition = body.definition().expect("the command applies a set");
                 let definition = SetDefinition { lineage: self.lineage_of(index, &definition), ..definition };
@@ -102,7 +105,11 @@ impl ClusterState {
                 self.with_placement(index, |placement, cx| placement.shards_released(*incarnation, shards, cx))
             }
             CommandBody::Placement(command) => {
-                self.with_placement(index, |placement, cx| placement.execute(command, cx))
+                let outcome = self.with_placement(index, |placement, cx| placement.execute(command, cx));
+                if matches!(command, PlacementCommand::ShardsFailed { .. }) {
+                    self.with_placement(index, Placement::place_pending);
+                }
+                outcome
             }
             CommandBody::Group(command) => self.execute_group(index, command),
             CommandBody::Table(command) => self.execute_table(index, command),
@@ -122,7 +129,7 @@ impl ClusterState {
 
     /// What follows from a record, whatever its command was.
     fn sweep(&mut self, index: u64) {
-        for set in self.groups.due_deletions(&self.placement, &self.topics) {
+        for set in self.groups.due_deletions(&self.placement, &self.topics.groups()) {
             let deleted = self.with_placement(index, |placement, cx| placement.delete_set(&set, cx));
             assert!(deleted.is_ok(), "C5: the sets of a group are active");
         }
@@ -131,6 +138,11 @@ impl ClusterState {
         self.advance_packages(index);
         self.with_tables(index, Tables::advance);
         self.with_groups(index, Groups::advance);
+        for (group, sets, [store, prefix], cut) in self.groups.new_cuts(index) {
+            cut.tables = self.tables.read_by(sets, &self.placement);
+            cut.packages = self.packages.used_by(sets, &self.placement);
+            cut.topics = self.topics.at_cut(group, store, prefix);
+        }
         self.security.tenants_mut().attach_awaited(index, self.placement.sets(), &mut self.changes);
         self.with_upkeep(index, Upkeep::advance);
     }
@@ -156,18 +168,27 @@ impl ClusterState {
 
     // ---- placement ----
 
+    /// The groups hear of lost shards only when `call` has returned. So those shards are placed again by a second call, whose
+    /// constraints say which groups are recovering now.
     pub(super) fn with_placement<T>(
         &mut self,
         index: u64,
         call: impl FnOnce(&mut Placement, &mut placement::Context<'_>) -> T,
     ) -> T {
-        let Self { rules, changes, groups, tables, security, .. } = self;
-        let mut cx = placement::Context { index, rules: *rules, changes, groups, tables, tenants: security.tenants() };
-        call(&mut self.placement, &mut cx)
+        let (groups, tables) = (self.groups.constraints(), self.tables.constraints());
+        let constraints = Constraints { groups, tables, tenants: self.security.tenants().constraints() };
+        let (rules, changes) = (self.rules, &mut self.changes);
+        let mut cx = placement::Context { index, rules, changes, constraints: &constraints, events: Vec::new() };
+        let result = call(&mut self.placement, &mut cx);
+        let events = cx.events;
+        drop(constraints);
+        events.into_iter().for_each(|(set, event)| self.groups.handle(index, set, event));
+        result
     }
 
-    pub(super) fn planning(&self) -> Planning<'_> {
-        Planning::new(&self.placement, &self.groups, &self.tables, self.security.tenants())
+    pub(super) fn constraints(&self) -> Constraints<'_> {
+        let (groups, tables) = (self.groups.constraints(), self.tables.constraints());
+        Constraints { groups, tables, tenants: self.security.tenants().constraints() }
     }
 
     fn join(&mut self, index: u64, join: &Join<'_>) -> Result<Outcome, Refusal> {
@@ -187,7 +208,11 @@ impl ClusterState {
     }
 
     fn members_gone(&mut self, index: u64, incarnations: &[u64], state: MemberState) -> Outcome {
-        self.with_placement(index, |placement, cx| placement.members_gone(incarnations, state, cx))
+        if self.with_placement(index, |placement, cx| placement.members_gone(incarnations, state, cx)) {
+            self.with_placement(index, Placement::place_pending);
+            self.placement.forget_gone();
+        }
+        Outcome::Done
     }
 
     /// That of the set of this name, or one for a new set. Older nodes would ignore it, so beside them a set gets none unless its tenant needs it.
@@ -218,7 +243,7 @@ impl ClusterState {
     /// [`Self::apply_set`], but the shards of a new set stay pending.
     fn declare_set(&mut self, index: u64, definition: &SetDefinition, growth: Growth) -> Result<Outcome, Refusal> {
         self.placement.check_definition(definition, self.rules)?;
-        self.security.tenants().check_set_quota(definition, growth, &self.placement, &self.tables)?;
+        self.security.tenants().check_set_quota(definition, growth, &self.placement, &self.tables.sizes())?;
         let known = self.placement.sets().named(&definition.name).map(|it| (it.set, it.definition.max_actors));
         let outcome = match known {
             Some((set, _)) => self.with_placement(index, |placement, cx| placement.change_set(set, definition, cx)),
@@ -242,13 +267,13 @@ impl ClusterState {
 
     /// Adds a set that has passed its checks, with pending shards. A durable one has a `store`.
     pub(super) fn add_set(&mut self, index: u64, record: SetRecord, store: Option<StoreReport>) {
-        let set = record.set;
+        let (set, has_topics) = (record.set, self.topics.groups().contains(record.definition.recovery.group()));
         if self.rules >= Rules::V4 {
             self.placement.forget_migrations(|name| name == record.name());
         }
         self.with_placement(index, |placement, cx| placement.create_set(record, cx));
         if let Some(store) = store {
-            self.with_groups(index, |groups, cx| groups.join(set, store, cx));
+            self.with_groups(index, |groups, cx| groups.join(set, store, has_topics, cx));
         }
     }
 
@@ -259,9 +284,8 @@ impl ClusterState {
         index: u64,
         call: impl FnOnce(&mut Groups, &mut groups::Context<'_>) -> T,
     ) -> T {
-        let Self { rules, cluster, changes, placement, tables, packages, topics, .. } = self;
-        let mut cx = groups::Context { index, rules: *rules, cluster, changes, placement, tables, packages, topics };
-        call(&mut self.groups, &mut cx)
+        let Self { rules, cluster, changes, placement, .. } = self;
+        call(&mut self.groups, &mut groups::Context { index, rules: *rules, cluster, changes, placement })
     }
 
     fn execute_group(&mut self, index: u64, command: &GroupCommand) -> Result<Outcome, Refusal> {
@@ -278,7 +302,12 @@ impl ClusterState {
             GroupCommand::Due { group, after } => self.groups.checkpoint_due(group, *after),
             GroupCommand::TimedOut { group, checkpoint } => self.groups.checkpoint_timed_out(index, group, *checkpoint),
             GroupCommand::Evacuate { group, incarnation } => {
-                if self.groups.may_evacuate(group, *incarnation, self.planning(), self.rules) {
+                if self.groups.may_evacuate(
+                    group,
+                    *incarnation,
+                    Planning::new(&self.placement, &self.constraints()),
+                    self.rules,
+                ) {
                     self.with_groups(index, |groups, cx| groups.evacuate(group, *incarnation, cx));
                 }
             }
@@ -288,7 +317,7 @@ impl ClusterState {
 
     fn commit_and_delete(&mut self, index: u64, name: &str) -> Result<Outcome, Refusal> {
         match self.placement.sets().named(name) {
-            Some(set) if self.groups.has_uncommitted(set, index, &self.placement, &self.topics) => {
+            Some(set) if self.groups.has_uncommitted(set, index, &self.placement, &self.topics.groups()) => {
                 self.groups.begin_deletion(index, set);
                 Ok(Outcome::Set { set: set.set, change: SetChange::Deleting, index })
             }
@@ -304,9 +333,15 @@ impl ClusterState {
                 }
             }
             GroupEvent::Published { prefix, recovery, moving_cut, segments } => {
-                self.groups.stage((incarnation, group), (prefix, *recovery), *moving_cut, segments, &self.topics);
+                let known = segments.iter().copied().filter(|&(folder, _)| self.topics.has_folder(group, folder));
+                self.groups.stage((incarnation, group), (prefix, *recovery), *moving_cut, known);
             }
-            _ => self.with_groups(index, |groups, cx| groups.reported(incarnation, group, event, cx)),
+            _ => {
+                let committed = self.with_groups(index, |groups, cx| groups.reported(incarnation, group, event, cx));
+                if let (Some(committed), GroupEvent::Completed { firsts, .. }) = (committed, event) {
+                    self.with_topics(index, |topics, cx| topics.commit(committed, firsts, cx));
+                }
+            }
         }
     }
 
@@ -377,16 +412,24 @@ impl ClusterState {
 
     // ---- security ----
 
+    pub(super) fn with_security<T>(
+        &mut self,
+        index: u64,
+        call: impl FnOnce(&mut Security, &mut security::Context<'_>) -> T,
+    ) -> T {
+        let (rules, request_ms, names) =
+            (self.rules, self.request_ms, self.topics.names().chain(self.tables.names()).collect());
+        let Self { changes, placement, .. } = self;
+        call(&mut self.security, &mut security::Context { index, rules, request_ms, changes, placement, names })
+    }
+
     fn execute_security(&mut self, index: u64, command: &SecurityCommand) -> Result<Outcome, Refusal> {
         if let SecurityCommand::Tenant(TenantChange::Grant { set, to, is_granted: true }) = command {
             self.packages.check_messages_of_guest((set, to), self.rules, self.network())?;
         }
         let reserved = self.security.tenants().reservations().clone();
-        let Self { changes, placement, tables, topics, .. } = self;
-        let (rules, request_ms) = (self.rules, self.request_ms);
-        let mut cx = security::Context { index, rules, request_ms, changes, placement, tables, topics };
-        let outcome = self.security.execute(command, &mut cx)?;
-        if rules >= Rules::V4 {
+        let outcome = self.with_security(index, |security, cx| security.execute(command, cx))?;
+        if self.rules >= Rules::V4 {
             let tenants = self.security.tenants();
             self.placement.forget_migrations(|name| tenants.check_exists(tenant_of(name)).is_err());
         }
@@ -401,13 +444,13 @@ impl ClusterState {
 impl Balancer {
     /// The next command to propose, if any. Call it again after every change of the state, and several times a second.
     pub fn next(&mut self, state: &ClusterState, now_ns: u64) -> Option<PlacementCommand> {
-        self.propose(state.planning(), state.rules, state.applied_index, now_ns)
+        self.propose(Planning::new(&state.placement, &state.constraints()), state.rules, state.applied_index, now_ns)
     }
 }
 
 impl Scheduler {
     /// The commands to propose now. Call it several times a second.
     pub fn next(&mut self, state: &ClusterState, now_ns: u64) -> Vec<GroupCommand> {
-        self.propose(&state.groups, state.planning(), state.rules, now_ns)
+        self.propose(&state.groups, Planning::new(&state.placement, &state.constraints()), state.rules, now_ns)
     }
 }

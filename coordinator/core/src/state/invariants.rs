@@ -98,7 +98,7 @@ impl ClusterState {
         if self.view_index() == before.view_index() && changed(self) != changed(before) {
             return Err("C1: the view changed and the placement index did not".to_owned());
         }
-        self.placement.check_since(&before.placement, &self.groups)?;
+        self.placement.check_since(&before.placement, &self.constraints())?;
         self.check_change(before)
     }
 

@@ -3,7 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `dispatch` | hands each command to the parts that it concerns |
-//! | `queries` | what the services ask |
+//! | `queries`, `lists` | what the services ask; the lists of nodes, sets and shards among that |
 //! | `packages` | the records and queries about uploaded types |
 //! | `deployments` | what a change of an uploaded type does to sets |
 //! | `upkeep` | the records and queries about stores |
@@ -14,6 +14,7 @@ mod announcements;
 mod deployments;
 mod dispatch;
 mod invariants;
+mod lists;
 mod packages;
 mod queries;
 pub mod snapshot;
@@ -22,10 +23,11 @@ mod upkeep;
 pub use upkeep::BackupTarget;
 
 use crate::changes::{Changes, Part};
-use crate::command::{Command, Outcome};
+use crate::command::Command;
 use crate::groups::Groups;
 use crate::limits::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN};
 use crate::operations::Operations;
+use crate::outcome::Outcome;
 use crate::packages::Packages;
 use crate::placement::Placement;
 use crate::rules::Rules;

@@ -1,7 +1,7 @@
 //! The records and queries about uploaded types.
 
 use super::ClusterState;
-use crate::command::Outcome;
+use crate::outcome::Outcome;
 use crate::packages::{Context, Network, PackageCommand, Packages};
 use crate::placement::Placement;
 use ringfleet_control::history::{ConversionReport, TypeHistory};

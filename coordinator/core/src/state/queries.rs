@@ -4,8 +4,9 @@ use super::ClusterState;
 use crate::backpressure;
 use crate::changes::Part;
 use crate::groups::{GroupCounts, Shutdown};
-use crate::placement::{Member, SetRecord, ShardRecord};
-use crate::query::{Liveness, ShardCounts, member_view, set_view, shard_view};
+use crate::placement::{Member, Planning, SetRecord, ShardRecord};
+use crate::query::{Liveness, member_view, set_view, shard_view};
+use crate::rules::Rules;
 use crate::security::{Session, Sessions};
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{Incarnation, NodeId, SessionId, SetId, ShardId};
@@ -18,7 +19,7 @@ use ringfleet_control::tenants::{BorderViews, Scope, TenantInfo, tenant_of};
 use ringfleet_control::topics::{TopicInfo, TopicLog, TopicViews};
 use ringfleet_control::{
     AdminAnswer, ClusterStatus, CoordinatorView, DrainStatus, KeyColumn, KeyType, MigrationInfo, MigrationView,
-    NodeInfo, NodeView, Refusal, SetDetail, SetInfo, SetState, ShardView, TypeInfo, ViewChange,
+    NodeView, Refusal, SetDetail, SetInfo, SetState, ViewChange,
 };
 
 impl ClusterState {
@@ -32,7 +33,7 @@ impl ClusterState {
     ///
     /// # Errors
     /// It names the nodes that must be upgraded.
-    pub fn check_implemented(&self, feature: &str, needed: crate::Rules) -> Result<(), Refusal> {
+    pub fn check_implemented(&self, feature: &str, needed: Rules) -> Result<(), Refusal> {
         self.placement.members().check_implemented(feature, needed, self.rules)
     }
 
@@ -257,7 +258,7 @@ impl ClusterState {
     /// # Errors
     /// `unknown_node`, or `bad_request` for a device that the node does not have.
     pub fn drain_status(&self, name: &str, device: Option<u16>) -> Result<DrainStatus, Refusal> {
-        self.planning().drain_status(name, device)
+        Planning::new(&self.placement, &self.constraints()).drain_status(name, device)
     }
 
     /// The moves that a rebalance of one set, or of all, would make now.
@@ -265,48 +266,14 @@ impl ClusterState {
     /// # Errors
     /// `unknown_set` or `set_deleting`.
     pub fn rebalance_plan(&self, set: Option<&str>) -> Result<AdminAnswer, Refusal> {
-        self.planning().rebalance_plan(set)
-    }
-
-    /// The shards of one set or of all.
-    ///
-    /// # Errors
-    /// `unknown_set`.
-    pub fn shard_views(&self, set: Option<&str>) -> Result<Vec<ShardView>, Refusal> {
-        self.placement.shard_views(set)
-    }
-
-    /// Counts shards, of one set or of all.
-    #[must_use]
-    pub fn shard_counts(&self, set: Option<SetId>, live: &Liveness<'_>) -> ShardCounts {
-        self.placement.shard_counts(set, &self.groups, live)
-    }
-
-    /// All nodes that are remembered, by id.
-    #[must_use]
-    pub fn node_infos(&self, live: &Liveness<'_>) -> Vec<NodeInfo> {
-        self.placement.node_infos(live)
-    }
-
-    /// One node in full.
-    ///
-    /// # Errors
-    /// `unknown_node`.
-    pub fn node_detail(&self, name: &str, live: &Liveness<'_>) -> Result<AdminAnswer, Refusal> {
-        self.placement.node_detail(name, live)
-    }
-
-    /// The actor types that live nodes report, one entry per code and layout.
-    #[must_use]
-    pub fn type_infos(&self) -> Vec<TypeInfo> {
-        self.placement.type_infos()
+        Planning::new(&self.placement, &self.constraints()).rebalance_plan(set)
     }
 
     /// All sets, by id.
     #[must_use]
     pub fn set_infos(&self, live: &Liveness<'_>) -> Vec<SetInfo> {
-        let mut infos: Vec<_> = self.sets().map(|record| self.placement.set_info(record, &self.groups, live)).collect();
-        self.planning().add_status(&mut infos);
+        let mut infos: Vec<_> = self.sets().map(|record| self.set_info(record, live)).collect();
+        Planning::new(&self.placement, &self.constraints()).add_status(&mut infos);
         infos
     }
 
@@ -316,8 +283,8 @@ impl ClusterState {
     /// `unknown_set`.
     pub fn set_detail(&self, name: &str, live: &Liveness<'_>) -> Result<SetDetail, Refusal> {
         let record = self.set_named(name).ok_or_else(|| self.no_set(name))?;
-        let mut info = self.placement.set_info(record, &self.groups, live);
-        self.planning().add_status(std::slice::from_mut(&mut info));
+        let mut info = self.set_info(record, live);
+        Planning::new(&self.placement, &self.constraints()).add_status(std::slice::from_mut(&mut info));
         // Not in lists: those who wait for migrations take a problem there for a failure.
         if info.pending == 0 || self.groups.is_recovering(record) {
             info.placement_problem = self.why_announced(record.set, live.leases).or(info.placement_problem);
@@ -381,8 +348,9 @@ impl ClusterState {
     /// The group of a set, if deleting the set would lose something until a checkpoint commits that began with the record `since` or later.
     #[must_use]
     pub fn uncommitted_group(&self, set: &str, since: u64) -> Option<String> {
-        let set =
-            self.set_named(set).filter(|set| self.groups.has_uncommitted(set, since, &self.placement, &self.topics));
+        let set = self
+            .set_named(set)
+            .filter(|set| self.groups.has_uncommitted(set, since, &self.placement, &self.topics.groups()));
         set?.group().map(str::to_owned)
     }
 
@@ -523,7 +491,7 @@ impl ClusterState {
     /// The tenants: `default`, and then the others by name.
     #[must_use]
     pub fn tenant_infos(&self) -> Vec<TenantInfo> {
-        self.security.tenants().infos(&self.placement, &self.tables)
+        self.security.tenants().infos(&self.placement, &self.tables.sizes())
     }
 
     /// Whether the set with this id is one of the scope's own.

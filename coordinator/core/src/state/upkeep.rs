@@ -1,10 +1,9 @@
 //! The records and queries of [upkeep](crate::upkeep), and the import of a security backup.
 
 use super::ClusterState;
-use crate::command::Outcome;
+use crate::outcome::Outcome;
 use crate::placement::Placement;
 use crate::rules::Rules;
-use crate::security;
 use crate::upkeep::{Context, Parts, Upkeep};
 use ringfleet_abi::Incarnation;
 use ringfleet_control::audit::{AuditLog, AuditPage};
@@ -49,10 +48,7 @@ impl ClusterState {
 
     fn finish_import(&mut self, index: u64, import: &Import) -> Result<(), Refusal> {
         let reserved = self.security.tenants().reservations().clone();
-        let Self { changes, placement, tables, topics, .. } = self;
-        let (rules, request_ms) = (self.rules, self.request_ms);
-        let mut cx = security::Context { index, rules, request_ms, changes, placement, tables, topics };
-        self.security.import(import, &mut cx)?;
+        self.with_security(index, |security, cx| security.import(import, cx))?;
         self.upkeep.imported(index, import);
         if *self.security.tenants().reservations() != reserved {
             self.with_placement(index, Placement::reservations_changed);

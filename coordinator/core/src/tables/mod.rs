@@ -19,9 +19,9 @@ pub(crate) use readers::declare;
 use crate::changes::Changes;
 use crate::groups::Groups;
 use crate::placement::Placement;
-use crate::security::Tenants;
-use ringfleet_control::tables::{StoredTable, SwitchPhase, TableReport, TableVerb, TableVersion, TypeTables};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use crate::security::{TableSizes, Tenants};
+use ringfleet_control::tables::{StoredTable, SwitchPhase, TableReport, TableVerb, TableVersion};
+use std::collections::{BTreeMap, VecDeque};
 
 /// Folders that wait to be deleted. Beyond this the oldest stays in the store.
 const GARBAGE_MAX: usize = 1024;
@@ -117,11 +117,13 @@ impl Tables {
         table.version(table.current?.version)
     }
 
-    /// The size of a table's largest version that is retained or being uploaded.
-    pub(crate) fn bytes_max(&self, name: &str) -> u64 {
-        let Some(table) = self.by_name.get(name) else { return 0 };
-        let versions = table.versions.iter().chain(table.upload.as_ref().map(|(_, version)| version));
-        versions.map(|version| version.bytes).max().unwrap_or(0)
+    /// By name, the size of each table's largest version that is retained or being uploaded.
+    pub(crate) fn sizes(&self) -> TableSizes<'_> {
+        let largest = |table: &Table| {
+            let versions = table.versions.iter().chain(table.upload.as_ref().map(|(_, version)| version));
+            versions.map(|version| version.bytes).max().unwrap_or(0)
+        };
+        self.by_name.iter().map(|(name, table)| (name.as_str(), largest(table))).collect()
     }
 
     /// The current versions of the tables that these sets read: what their checkpoint pins.
@@ -138,25 +140,6 @@ impl Tables {
     fn discard(&mut self, versions: impl IntoIterator<Item = TableVersion>) {
         self.garbage.extend(versions.into_iter().map(|version| (version.store, version.folder)));
         self.garbage.drain(..self.garbage.len().saturating_sub(GARBAGE_MAX));
-    }
-}
-
-record! {
-    /// What one incarnation of a node has said about tables.
-    #[derive(Default)]
-    pub(crate) struct NodeTables {
-        declared: Vec<TypeTables>,
-        /// Sets and tickets, as in [`TableReport`].
-        loaded: BTreeSet<(u16, u64)>,
-        bound: BTreeSet<(u16, u64)>,
-        /// By ticket, until it is reported as loaded. A device that restarts may lose room for one that was.
-        failed: BTreeMap<u64, String>,
-    }
-}
-
-impl NodeTables {
-    pub(crate) fn is_empty(&self) -> bool {
-        *self == Self::default()
     }
 }
 

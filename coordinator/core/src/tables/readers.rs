@@ -1,55 +1,16 @@
 //! Which sets and nodes read a table, and what those nodes hold.
 
-use super::{NodeTables, Table, Tables};
-use crate::placement::{Member, Obstacle, Placement, SetRecord, Sets, ShardRecord};
+use super::{Table, Tables};
+use crate::placement::{Member, NodeTables, Placement, SetRecord, Sets, TableConstraints, TableLoad};
 use crate::rules::Rules;
-use crate::validate;
 use ringfleet_abi::{Incarnation, SetId};
 use ringfleet_control::TypeReport;
-use ringfleet_control::tables::{TableReport, TableSchema, TableShape, TypeTables};
-use ringfleet_control::tenants::{full_name, local_name, tenant_of};
+use ringfleet_control::tables::{TableReport, TableSchema, TypeTables};
+use ringfleet_control::tenants::{local_name, tenant_of};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Characters of a node's text that are kept.
 const REASON_CHARS_MAX: usize = 300;
-
-impl NodeTables {
-    /// The tables that the node's build of a type reads.
-    fn declared(&self, actor_type: &str) -> &[TableSchema] {
-        self.declared.iter().find(|ty| ty.actor_type == actor_type).map_or(&[], |ty| &ty.tables)
-    }
-
-    /// Replaces the tables of an uploaded type.
-    pub(crate) fn declare_type(&mut self, actor_type: &str, tables: &[TableSchema]) {
-        self.declared.retain(|ty| ty.actor_type != actor_type);
-        self.declared.extend(
-            (!tables.is_empty()).then(|| TypeTables { actor_type: actor_type.to_owned(), tables: tables.to_vec() }),
-        );
-    }
-
-    pub(crate) fn has_model(&self) -> bool {
-        self.declared.iter().flat_map(|ty| &ty.tables).any(|table| matches!(table.shape, TableShape::Model { .. }))
-    }
-
-    /// Adds the features and outputs of the models that it has declared under rules 3. Beyond their limit the node goes on without them.
-    pub(crate) fn complete(&mut self, types: &[TypeTables]) {
-        if validate::tables(types, Rules::V4).is_err() {
-            return;
-        }
-        for known in &mut self.declared {
-            let given = types.iter().filter(|ty| ty.actor_type == known.actor_type).flat_map(|ty| &ty.tables);
-            for full in given {
-                if let Some(table) = known.tables.iter_mut().find(|table| table.name == full.name) {
-                    (table.features, table.outputs) = (full.features.clone(), full.outputs);
-                }
-            }
-        }
-    }
-
-    fn schema_for(&self, set: &SetRecord, name: &str) -> Option<&TableSchema> {
-        self.declared(&set.definition.actor_type).iter().find(|table| table.name == local_name(name))
-    }
-}
 
 /// Records what a joining node declares, also for nodes with the same code that have joined before rules 3.
 pub(crate) fn declare(types: &[TypeReport], tables: &[TypeTables], rules: Rules, placement: &mut Placement) {
@@ -130,58 +91,12 @@ pub(super) fn declared_tables<'a>(
 }
 
 impl Tables {
-    /// The tables that a node holds for a set.
-    fn held_on<'a>(&'a self, node: &'a NodeTables, set: &SetRecord) -> impl Iterator<Item = (&'a String, &'a Table)> {
-        let declared = if self.by_name.is_empty() { &[] } else { node.declared(&set.definition.actor_type) };
-        declared.iter().filter_map(|schema| self.by_name.get_key_value(&full_name(set.tenant(), &schema.name)))
-    }
-
-    /// The first current version that a node lacks for a set, with the node's reason if it has given one.
-    fn missing<'a>(&'a self, node: &'a NodeTables, set: &SetRecord) -> Option<Obstacle<'a>> {
-        self.held_on(node, set).find_map(|(name, table)| {
-            let ticket = table.current?.ticket;
-            let failure = node.failed.get(&ticket).map(String::as_str);
-            (!node.loaded.contains(&(set.set, ticket))).then_some(Obstacle::NoTable { name, failure })
-        })
-    }
-
-    /// A node gets shards only once it holds their tables. When a set is new, or all its nodes have restarted, it waits for every node
-    /// that is loading, or the first to finish would get all its shards. A failover does not wait.
-    pub(crate) fn obstacle<'a>(
-        &'a self,
-        set: &SetRecord,
-        member: &'a Member,
-        placement: &'a Placement,
-    ) -> Option<Obstacle<'a>> {
-        self.held_on(&member.placement.tables, set).next()?;
-        self.missing(&member.placement.tables, set).or_else(|| {
-            let has_run = |(_, shard): (_, &ShardRecord)| {
-                shard.owner.is_some() || (shard.epoch > 0 && shard.since_index > member.incarnation)
-            };
-            if placement.shards().of(SetId(set.set)).any(has_run) {
-                return None;
-            }
-            let is_loading = |other: &&Member| {
-                matches!(self.missing(&other.placement.tables, set), Some(Obstacle::NoTable { failure: None, .. }))
-                    && set.allows(other)
-            };
-            placement.members().alive().find(is_loading).map(|other| Obstacle::OtherLoads { node: &other.name })
-        })
-    }
-
-    /// Whether a node holds a table for some set.
-    pub(crate) fn is_held_on(&self, name: &str, member: &Member, sets: &Sets) -> bool {
-        sets.all().flat_map(|set| self.held_on(&member.placement.tables, set)).any(|(held, _)| held == name)
-    }
-
-    /// The memory that tables take on each device of a node.
-    pub(crate) fn bytes_on(&self, member: &Member, sets: &Sets) -> u64 {
-        if self.by_name.is_empty() {
-            return 0;
-        }
-        let tables: BTreeMap<_, _> = sets.all().flat_map(|set| self.held_on(&member.placement.tables, set)).collect();
-        let versions = tables.values().flat_map(|table| table.held().filter_map(|held| table.version(held.version)));
-        versions.map(|version| version.bytes).sum()
+    pub(crate) fn constraints(&self) -> TableConstraints<'_> {
+        let load = |table: &Table| TableLoad {
+            ticket: table.current.map(|current| current.ticket),
+            bytes: table.held().filter_map(|held| table.version(held.version)).map(|version| version.bytes).sum(),
+        };
+        TableConstraints(self.by_name.iter().map(|(name, table)| (name.as_str(), load(table))).collect())
     }
 
     /// What a node has said, without that about tickets or sets that are gone.
@@ -223,7 +138,8 @@ impl Tables {
     ) -> Option<bool> {
         let (known, sets) = (&placement.members().live(Incarnation(incarnation))?.placement.tables, placement.sets());
         let merged = self.merged(known, report, sets);
-        let closed = |node: &NodeTables| sets.all().filter(|set| self.missing(node, set).is_some()).count();
+        let tables = self.constraints();
+        let closed = |node: &NodeTables| sets.all().filter(|set| tables.missing(node, set).is_some()).count();
         let has_gained = closed(&merged) < closed(known);
         let (_, _, node) = placement.node_tables_mut().find(|(other, ..)| *other == incarnation)?;
         *node = merged;

@@ -57,7 +57,7 @@ impl Tables {
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));
         }
         validate::full_name("table name", name)?;
-        cx.tenants.check_table_quota(name, bytes, cx.placement, self)?;
+        cx.tenants.check_table_quota(name, bytes, cx.placement, &self.sizes())?;
         if self.by_name.len() >= TABLES_MAX && !self.by_name.contains_key(name) {
             let message = format!("the cluster has reached its limit of {TABLES_MAX} tables; delete one first");
             return Err(Refusal::new(RefusalCode::LimitExceeded, message));

@@ -15,16 +15,13 @@ mod retention;
 mod status;
 
 use self::orphans::Orphans;
-use crate::Rules;
-use crate::changes::Changes;
+use crate::changes::{Changes, Part};
 use crate::groups::Groups;
 use crate::placement::Members;
+use crate::rules::Rules;
 use crate::security::Tenants;
-use ringfleet_control::topics::{Entry, Folder, Home, Segment, StoredTopic, SubscriberInfo, TopicLog, TopicSpec};
+use ringfleet_control::topics::{Entry, Folder, Home, StoredTopic, SubscriberInfo, TopicLog, TopicSpec};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Segments that no checkpoint has committed, each after its topic's folder.
-pub(crate) type Staged = BTreeSet<(Folder, Segment)>;
 
 record! {
     #[derive(Copy, Default)]
@@ -35,15 +32,11 @@ record! {
         /// Of that holder's last commit.
         sequence: u64,
         /// As in [`SubscriberInfo`].
-        #[serde(default, skip_serializing_if = "is_zero")]
+        #[serde(default, skip_serializing_if = "crate::rules::is_zero")]
         expired: u64,
-        #[serde(default, skip_serializing_if = "is_zero")]
+        #[serde(default, skip_serializing_if = "crate::rules::is_zero")]
         expired_ms: u64,
     }
-}
-
-const fn is_zero(number: &u64) -> bool {
-    *number == 0
 }
 
 record! {
@@ -129,8 +122,9 @@ impl Topics {
         self.by_name.values().filter(move |topic| topic.spec.group == group)
     }
 
-    pub(crate) fn has_any_of(&self, group: &str) -> bool {
-        self.of(group).next().is_some()
+    /// The names of the groups that have a topic.
+    pub(crate) fn groups(&self) -> BTreeSet<&str> {
+        self.by_name.values().map(|topic| topic.spec.group.as_str()).collect()
     }
 
     pub(crate) fn has_folder(&self, group: &str, folder: Folder) -> bool {
@@ -143,20 +137,20 @@ impl Topics {
         self.of(group).map(|topic| topic.stored(home(topic))).collect()
     }
 
-    /// Takes the logs of a checkpoint that commits in the record `index`. `firsts` has the folder and the oldest retained entry of those
-    /// that it trims. With its `time_ms`, what expires unread is counted. Returns whether nodes must hear of it.
+    /// Takes the logs of a checkpoint that commits in this record, and counts what expires unread at its `time_ms`. `firsts` has the
+    /// folder and the oldest retained entry of those logs that it trims.
     pub(crate) fn commit(
         &mut self,
-        index: u64,
-        stored: &[StoredTopic],
+        (stored, time_ms): (Vec<StoredTopic>, u64),
         firsts: &[(Folder, Option<Entry>)],
-        time_ms: Option<u64>,
-    ) -> bool {
+        cx: &mut Context<'_>,
+    ) {
         for stored in stored {
             // A declaration or a deletion abandons the cut, so this is the topic that it began with.
             let Some(topic) = self.by_name.get_mut(&stored.spec.name) else { continue };
             if topic.log.home != stored.log.home {
-                self.version = index;
+                self.version = cx.index;
+                cx.changes.note(cx.index, Part::Topics);
             }
             let before = topic.log.start();
             topic.log = stored.log.clone();
@@ -164,20 +158,9 @@ impl Topics {
             if let Some((_, first)) = firsts.iter().find(|(folder, _)| *folder == topic.folder) {
                 topic.log.first = *first;
             }
-            if let Some(time_ms) = time_ms {
+            if cx.rules >= Rules::V4 {
                 topic.count_expired(before, time_ms);
             }
-        }
-        self.version == index
-    }
-}
-
-/// Appends a checkpoint's segments to the logs of its topics.
-pub(crate) fn append(topics: &mut [StoredTopic], segments: &Staged, time_ms: u64) {
-    for topic in topics {
-        let folder = topic.log.home.as_ref().map(|home| home.folder);
-        for (_, segment) in segments.iter().filter(|(of, _)| Some(*of) == folder) {
-            topic.log.append(*segment, time_ms);
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Declarations, subscribers and restores. A refused request changes nothing.
 
 use super::{Context, Subscriber, Topic, Topics};
-use crate::Rules;
 use crate::changes::Part;
-use crate::command::Outcome;
 use crate::names::{list, list_beside};
+use crate::outcome::Outcome;
+use crate::rules::Rules;
 use crate::validate;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_control::document::TENANT_DEFAULT;

@@ -16,10 +16,10 @@ mod quotas;
 mod requests;
 mod status;
 
-pub(crate) use quotas::Growth;
+pub(crate) use quotas::{Growth, TableSizes};
 
 use crate::changes::{Changes, Part};
-use crate::placement::{Member, SetRecord, Sets};
+use crate::placement::{SetRecord, Sets, TenantConstraints};
 use ringfleet_control::credentials::Holder;
 use ringfleet_control::document::TENANT_DEFAULT;
 use ringfleet_control::identity::TenantIdentity;
@@ -60,15 +60,8 @@ impl Tenants {
         *self == Self::default()
     }
 
-    /// Whether a node is closed to a set, because either is reserved.
-    pub(crate) fn excludes(&self, set: &SetRecord, member: &Member) -> bool {
-        if self.nodes.is_empty() {
-            return false;
-        }
-        match self.nodes.get(&member.name) {
-            Some(tenant) => tenant != set.tenant(),
-            None => self.by_name.get(set.tenant()).is_some_and(|tenant| !tenant.nodes.is_empty()),
-        }
+    pub(crate) const fn constraints(&self) -> TenantConstraints<'_> {
+        TenantConstraints { by_name: &self.by_name, nodes: &self.nodes, is_shared: self.is_shared() }
     }
 
     fn quota_of(&self, holder: &Holder) -> Option<Quota> {

@@ -6,15 +6,17 @@
 use super::Tenants;
 use crate::names::list;
 use crate::placement::{Members, Placement, SetRecord, Sets};
-use crate::tables::Tables;
 use ringfleet_control::credentials::Holder;
 use ringfleet_control::tenants::{Quota, Reserved, tenant_of};
 use ringfleet_control::{Keys, Refusal, RefusalCode, SetDefinition};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An actor takes its state and a header, in whole units.
 const HEADER_BYTES: u64 = 16;
 const UNIT_BYTES: u64 = 32;
+
+/// The bytes that each table reserves, by its name.
+pub(crate) type TableSizes<'a> = BTreeMap<&'a str, u64>;
 
 /// How much a set may add to what its tenant has reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,9 +69,10 @@ pub(super) fn reserved<'a>(sets: impl Iterator<Item = &'a SetRecord>, members: &
 }
 
 /// `upload` is a version of a table that is about to be added.
-fn reserved_by_tables(tenant: &str, tables: &Tables, upload: Option<(&str, u64)>) -> Reserved {
-    let names: BTreeSet<&str> = tables.names().chain(upload.map(|(name, _)| name)).collect();
-    let bytes = |name| tables.bytes_max(name).max(upload.filter(|it| it.0 == name).map_or(0, |it| it.1));
+fn reserved_by_tables(tenant: &str, tables: &TableSizes<'_>, upload: Option<(&str, u64)>) -> Reserved {
+    let names: BTreeSet<&str> = tables.keys().copied().chain(upload.map(|(name, _)| name)).collect();
+    let bytes =
+        |name: &str| tables.get(name).copied().unwrap_or(0).max(upload.filter(|it| it.0 == name).map_or(0, |it| it.1));
     Reserved {
         memory_bytes: names.into_iter().filter(|it| tenant_of(it) == tenant).map(bytes).sum(),
         ..Reserved::default()
@@ -80,7 +83,7 @@ fn reserved_by_tables(tenant: &str, tables: &Tables, upload: Option<(&str, u64)>
 pub(super) fn reserved_in(
     tenant: &str,
     placement: &Placement,
-    tables: &Tables,
+    tables: &TableSizes<'_>,
     upload: Option<(&str, u64)>,
 ) -> Reserved {
     let sets = placement.sets().all().filter(|set| set.tenant() == tenant);
@@ -131,7 +134,7 @@ impl Tenants {
         definition: &SetDefinition,
         growth: Growth,
         placement: &Placement,
-        tables: &Tables,
+        tables: &TableSizes<'_>,
     ) -> Result<(), Refusal> {
         let tenant = &definition.tenant;
         self.check_exists(tenant)?;
@@ -147,7 +150,7 @@ impl Tenants {
         name: &str,
         bytes: u64,
         placement: &Placement,
-        tables: &Tables,
+        tables: &TableSizes<'_>,
     ) -> Result<(), Refusal> {
         let tenant = tenant_of(name);
         self.check_exists(tenant)?;
@@ -189,7 +192,7 @@ impl Tenants {
         &self,
         (earlier, before): (&Self, &Placement),
         after: &Placement,
-        tables: &Tables,
+        tables: &TableSizes<'_>,
     ) -> Result<(), Refusal> {
         let advise = |it: Refusal| Refusal::new(it.code, format!("{}; raise the quota first", it.message));
         for (tenant, spec) in self.by_name.iter().filter(|(_, spec)| spec.quota != Quota::default()) {

@@ -97,7 +97,7 @@ impl Tenants {
         if name == TENANT_DEFAULT {
             return bad(format!("the tenant `{TENANT_DEFAULT}` cannot be deleted"));
         }
-        let all = cx.placement.sets().all().map(SetRecord::name).chain(cx.topics.names()).chain(cx.tables.names());
+        let all = cx.placement.sets().all().map(SetRecord::name).chain(cx.names.iter().copied());
         let left: BTreeSet<&str> = all.filter(|it| tenant_of(it) == name).collect();
         if !left.is_empty() {
             return bad(format!("tenant `{name}` has sets, topics or tables; delete these first: {}", list(left)));

@@ -1,9 +1,8 @@
 //! What nodes, tenants and administrators are told about tenants, and each tenant's part of the directory (C11).
 
 use super::Tenants;
-use super::quotas::{reserved, reserved_in};
+use super::quotas::{TableSizes, reserved, reserved_in};
 use crate::placement::{Placement, SetRecord, Sets};
-use crate::tables::Tables;
 use ringfleet_abi::hash::fnv1a32;
 use ringfleet_control::credentials::Holder;
 use ringfleet_control::document::TENANT_DEFAULT;
@@ -46,12 +45,12 @@ impl Tenants {
     }
 
     /// The tenants: `default`, and then the others by name.
-    pub(crate) fn infos(&self, placement: &Placement, tables: &Tables) -> Vec<TenantInfo> {
+    pub(crate) fn infos(&self, placement: &Placement, tables: &TableSizes<'_>) -> Vec<TenantInfo> {
         let others = self.by_name.keys().map(String::as_str).filter(|name| *name != TENANT_DEFAULT);
         [TENANT_DEFAULT].into_iter().chain(others).map(|name| self.info(name, placement, tables)).collect()
     }
 
-    fn info(&self, name: &str, placement: &Placement, tables: &Tables) -> TenantInfo {
+    fn info(&self, name: &str, placement: &Placement, tables: &TableSizes<'_>) -> TenantInfo {
         let unlimited = || TenantSpec { name: name.to_owned(), ..TenantSpec::default() };
         let grants = self.grants.iter().filter_map(|(set, guests)| Some((placement.sets().get(*set)?.name(), guests)));
         let grants = grants.chain(self.awaited_grants.iter().map(|(set, guests)| (set.as_str(), guests)));

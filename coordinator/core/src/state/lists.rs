@@ -1,7 +1,7 @@
 //! The lists of nodes, sets, shards and actor types that operators ask for.
 
-use super::{Member, MemberState, Placement, SetRecord};
-use crate::groups::Groups;
+use super::ClusterState;
+use crate::placement::{Member, MemberState, SetRecord};
 use crate::query::{Liveness, ShardCounts, shard_view};
 use ringfleet_abi::SetId;
 use ringfleet_control::identity::Lineage;
@@ -11,7 +11,7 @@ use ringfleet_control::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-impl Placement {
+impl ClusterState {
     fn node_info(&self, member: &Member, shards: u32, live: &Liveness<'_>) -> NodeInfo {
         let known = live.leases.node(member.incarnation);
         let clock = live.leases.clocks().of(member.incarnation, live.now_ns);
@@ -44,24 +44,29 @@ impl Placement {
     }
 
     /// All nodes that are remembered, by id.
-    pub(crate) fn node_infos(&self, live: &Liveness<'_>) -> Vec<NodeInfo> {
+    #[must_use]
+    pub fn node_infos(&self, live: &Liveness<'_>) -> Vec<NodeInfo> {
         let mut owned: BTreeMap<u64, u32> = BTreeMap::new();
-        for owner in self.shards.all().filter_map(|(_, record)| record.owner) {
+        for owner in self.placement.shards().all().filter_map(|(_, record)| record.owner) {
             *owned.entry(owner.incarnation).or_default() += 1;
         }
         let shards = |member: &Member| owned.get(&member.incarnation).copied().unwrap_or(0);
-        self.members.all().map(|member| self.node_info(member, shards(member), live)).collect()
+        self.members().map(|member| self.node_info(member, shards(member), live)).collect()
     }
 
     /// One node in full.
-    pub(crate) fn node_detail(&self, name: &str, live: &Liveness<'_>) -> Result<AdminAnswer, Refusal> {
-        let Some(member) = self.members.named(name) else {
-            let known: Vec<&str> = self.members.all().map(|member| member.name.as_str()).collect();
+    ///
+    /// # Errors
+    /// `unknown_node`.
+    pub fn node_detail(&self, name: &str, live: &Liveness<'_>) -> Result<AdminAnswer, Refusal> {
+        let Some(member) = self.placement.members().named(name) else {
+            let known: Vec<&str> = self.members().map(|member| member.name.as_str()).collect();
             let message = format!("there is no node `{name}`; known nodes: {}", known.join(", "));
             return Err(Refusal::new(RefusalCode::UnknownNode, message));
         };
         let owned = self
-            .shards
+            .placement
+            .shards()
             .all()
             .filter(|(_, record)| record.owner.is_some_and(|owner| owner.incarnation == member.incarnation));
         let shards: Vec<_> = owned.map(|(shard, record)| shard_view(shard, record)).collect();
@@ -70,9 +75,10 @@ impl Placement {
     }
 
     /// The actor types that live nodes report, one entry per code and layout.
-    pub(crate) fn type_infos(&self) -> Vec<TypeInfo> {
+    #[must_use]
+    pub fn type_infos(&self) -> Vec<TypeInfo> {
         let mut types: BTreeMap<(&str, u64, u64), TypeInfo> = BTreeMap::new();
-        for member in self.members.alive() {
+        for member in self.alive() {
             for report in &member.types {
                 let key = (report.name.as_str(), report.layout_hash, report.code_hash);
                 let info = types.entry(key).or_insert_with(|| TypeInfo { report: report.clone(), nodes: Vec::new() });
@@ -83,21 +89,25 @@ impl Placement {
     }
 
     /// The shards of one set or of all.
-    pub(crate) fn shard_views(&self, set: Option<&str>) -> Result<Vec<ShardView>, Refusal> {
+    ///
+    /// # Errors
+    /// `unknown_set`.
+    pub fn shard_views(&self, set: Option<&str>) -> Result<Vec<ShardView>, Refusal> {
         let set = match set {
-            Some(name) => Some(self.sets.named(name).ok_or_else(|| self.sets.unknown(name))?.set),
+            Some(name) => Some(self.set_named(name).ok_or_else(|| self.no_set(name))?.set),
             None => None,
         };
-        let wanted = self.shards.all().filter(|(shard, _)| set.is_none_or(|set| shard.set == SetId(set)));
+        let wanted = self.placement.shards().all().filter(|(shard, _)| set.is_none_or(|set| shard.set == SetId(set)));
         Ok(wanted.map(|(shard, record)| shard_view(shard, record)).collect())
     }
 
     /// Counts shards, of one set or of all.
-    pub(crate) fn shard_counts(&self, set: Option<SetId>, groups: &Groups, live: &Liveness<'_>) -> ShardCounts {
+    #[must_use]
+    pub fn shard_counts(&self, set: Option<SetId>, live: &Liveness<'_>) -> ShardCounts {
         let mut counts = ShardCounts::default();
-        let (closed, announced) = (groups.closed_sets(), self.announced());
-        let sets = self.sets.all().map(|record| SetId(record.set)).filter(|&id| set.is_none_or(|set| set == id));
-        for (shard, record) in sets.flat_map(|set| self.shards.of(set)) {
+        let (closed, announced) = (self.groups.closed_sets(), self.placement.announced());
+        let sets = self.sets().map(|record| SetId(record.set)).filter(|&id| set.is_none_or(|set| set == id));
+        for (shard, record) in sets.flat_map(|set| self.placement.shards().of(set)) {
             match record.state {
                 ShardState::Pending => counts.pending += 1,
                 ShardState::Resident => counts.resident += 1,
@@ -109,16 +119,17 @@ impl Placement {
         counts
     }
 
-    /// [`Planning::add_status`](super::Planning::add_status) completes it.
-    pub(crate) fn set_info(&self, record: &SetRecord, groups: &Groups, live: &Liveness<'_>) -> SetInfo {
-        let counts = self.shard_counts(Some(SetId(record.set)), groups, live);
-        let workers: BTreeSet<_> = self.shards.of(SetId(record.set)).filter_map(|(_, shard)| shard.owner).collect();
+    /// `Planning::add_status` completes it.
+    pub(super) fn set_info(&self, record: &SetRecord, live: &Liveness<'_>) -> SetInfo {
+        let counts = self.shard_counts(Some(SetId(record.set)), live);
+        let workers: BTreeSet<_> =
+            self.placement.shards().of(SetId(record.set)).filter_map(|(_, shard)| shard.owner).collect();
         let (document, policy) =
             SetDefinition { lineage: Lineage::default(), ..record.definition.clone() }.into_parts();
         SetInfo {
             set: record.set,
             document,
-            state: if groups.is_deleting(record) { SetState::Deleting } else { record.state },
+            state: if self.groups.is_deleting(record) { SetState::Deleting } else { record.state },
             pending: counts.pending,
             resident: counts.resident,
             releasing: counts.releasing,
@@ -126,7 +137,7 @@ impl Placement {
             workers_used: workers.len() as u32,
             policy,
             moving: 0,
-            placement_problem: groups.why_closed(record, self),
+            placement_problem: self.groups.why_closed(record, &self.placement),
             code_hash: record.code_hash,
             layout_hash: record.layout_hash,
         }
