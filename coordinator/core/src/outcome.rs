@@ -51,6 +51,15 @@ impl Outcome {
     }
 }
 
+pub(crate) fn refuse<T>(code: RefusalCode, message: impl Into<String>) -> Result<T, Refusal> {
+    Err(Refusal::new(code, message))
+}
+
+/// Refuses a bad request.
+pub(crate) fn bad<T>(message: impl Into<String>) -> Result<T, Refusal> {
+    refuse(RefusalCode::BadRequest, message)
+}
+
 impl From<Result<Outcome, Refusal>> for Outcome {
     fn from(result: Result<Outcome, Refusal>) -> Self {
         result.unwrap_or_else(Outcome::Refused)

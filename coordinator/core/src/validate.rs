@@ -1,5 +1,6 @@
 //! What a document and a report must be like. Every refusal says what is wrong and what would be right.
 
+use crate::outcome::{bad, refuse};
 use crate::rules::Rules;
 use ringfleet_abi::limits::{RESTARTS_MAX, STATE_BYTES_MAX, WIDE_STATE_BYTES_MAX, WORKERS_MAX};
 use ringfleet_control::document::{API_VERSION, FailurePolicy, KIND, OnFailure, SKIPPED_SUFFIX, TENANT_DEFAULT};
@@ -19,10 +20,6 @@ use std::collections::BTreeSet;
 
 /// Bytes of the URL of a store.
 const STORE_URL_BYTES_MAX: usize = 4096;
-
-fn refuse<T>(code: RefusalCode, message: String) -> Result<T, Refusal> {
-    Err(Refusal { code, message })
-}
 
 fn within(what: &str, count: usize, limit: usize) -> Result<(), Refusal> {
     if count <= limit { Ok(()) } else { refuse(RefusalCode::LimitExceeded, format!("{count} {what}, at most {limit}")) }
@@ -101,10 +98,10 @@ pub(crate) fn definition(rules: Rules, spec: &SetDefinition) -> Result<(), Refus
         return refuse(RefusalCode::LimitExceeded, message);
     }
     if spec.keys == (Keys::Dense { count: 0 }) {
-        return refuse(RefusalCode::BadRequest, "spec.keys.dense.count is 0; it must be at least 1".to_owned());
+        return bad("spec.keys.dense.count is 0; it must be at least 1");
     }
     if spec.workers == Some(0) {
-        return refuse(RefusalCode::BadRequest, "spec.workers is 0; it must be at least 1".to_owned());
+        return bad("spec.workers is 0; it must be at least 1");
     }
     on_failure(spec, rules)?;
     if spec.durability != Durability::Volatile && rules < Rules::V2 {
@@ -129,7 +126,7 @@ pub(crate) fn recovery(spec: &SetDefinition) -> Result<(), Refusal> {
     let RecoveryPolicy { group: _, interval_ms, keep } = policy;
     if spec.durability == Durability::Volatile && !policy.is_default() {
         let message = "spec.recovery needs spec.durability `snapshot` or `journal`";
-        return refuse(RefusalCode::BadRequest, message.to_owned());
+        return bad(message);
     }
     if let Some(ms) = interval_ms.filter(|&ms| ms < INTERVAL_MS_MIN) {
         let message = format!("spec.recovery.interval_ms is {ms}; it must be at least {INTERVAL_MS_MIN}");
@@ -154,7 +151,7 @@ pub(crate) fn max_actors(spec: &SetDefinition, max_actors: u64) -> Result<(), Re
     if max_actors < spec.shards.into() {
         let message =
             format!("spec.max_actors is {max_actors}; it must be at least spec.shards, which is {}", spec.shards);
-        return refuse(RefusalCode::BadRequest, message);
+        return bad(message);
     }
     Ok(())
 }
@@ -195,7 +192,7 @@ pub(crate) fn store(store: &StoreReport) -> Result<(), Refusal> {
     name("store identity", &store.id)?;
     within("bytes of a store's URL", store.location.len(), STORE_URL_BYTES_MAX)?;
     if store.location.chars().any(char::is_control) {
-        return refuse(RefusalCode::BadRequest, "the store's URL contains unprintable characters".to_owned());
+        return bad("the store's URL contains unprintable characters");
     }
     Ok(())
 }
@@ -213,7 +210,7 @@ pub(crate) fn profile(profile: &NodeProfile) -> Result<(), Refusal> {
 fn on_failure(spec: &SetDefinition, rules: Rules) -> Result<(), Refusal> {
     let set = &spec.name;
     let Some(OnFailure { policy, max_restarts, window_ms, parent }) = &spec.on_failure else { return Ok(()) };
-    let bad = |text: &str| refuse(RefusalCode::BadRequest, format!("spec.on_failure{text}"));
+    let bad = |text: &str| bad(format!("spec.on_failure{text}"));
     if spec.restart != Restart::Stop {
         return bad(" conflicts with spec.restart; remove spec.restart");
     }
@@ -280,15 +277,14 @@ pub fn node_report(
     address("HTTP address", http_addr)?;
     within("devices", devices.len(), DEVICES_MAX)?;
     if devices.is_empty() {
-        return refuse(RefusalCode::BadRequest, format!("node `{node}` reports no device"));
+        return bad(format!("node `{node}` reports no device"));
     }
     for (at, device) in devices.iter().enumerate() {
         if usize::from(device.index) != at || device.workers == 0 || device.workers > WORKERS_MAX {
-            let message = format!(
+            return bad(format!(
                 "device {at} of node `{node}` reports index {} and {} workers; expected its position as the index, and 1 to {WORKERS_MAX} workers",
                 device.index, device.workers
-            );
-            return refuse(RefusalCode::BadRequest, message);
+            ));
         }
     }
     gpus(node, devices)?;
@@ -297,8 +293,7 @@ pub fn node_report(
     for report in types {
         actor_type(report, allows_wide)?;
         if !names.insert(&report.name) {
-            let message = format!("node `{node}` reports the actor type `{}` twice", report.name);
-            return refuse(RefusalCode::BadRequest, message);
+            return bad(format!("node `{node}` reports the actor type `{}` twice", report.name));
         }
     }
     Ok(())
@@ -316,22 +311,21 @@ fn gpus(node: &str, devices: &[DeviceReport]) -> Result<(), Refusal> {
                 let shown = text.escape_debug();
                 let message =
                     format!("the name or UUID of a GPU of node `{node}`, `{shown}`, contains unprintable characters");
-                return refuse(RefusalCode::BadRequest, message);
+                return bad(message);
             }
         }
         if !uuids.insert(&gpu.uuid) {
-            return refuse(RefusalCode::BadRequest, format!("node `{node}` reports the GPU {} twice", gpu.uuid));
+            return bad(format!("node `{node}` reports the GPU {} twice", gpu.uuid));
         }
         within("links of a GPU", gpu.links.len(), GPUS_MAX)?;
         let is_there = |link: &LinkReport| {
             devices.get(usize::from(link.device)).is_some_and(|device| usize::from(link.gpu) < device.gpus.len())
         };
         if let Some(link) = gpu.links.iter().find(|link| !is_there(link)) {
-            let message = format!(
+            return bad(format!(
                 "the GPU {} of node `{node}` reports a link to GPU {} of device {}, which is not there",
                 gpu.uuid, link.gpu, link.device
-            );
-            return refuse(RefusalCode::BadRequest, message);
+            ));
         }
     }
     Ok(())

@@ -4,7 +4,6 @@
 
 use super::{Group, Groups};
 use crate::placement::{Placement, SetRecord};
-use ringfleet_control::Durability;
 use std::collections::BTreeSet;
 
 /// The checkpoints that a deletion causes: the final one, and the first without the set.
@@ -18,8 +17,7 @@ impl Group {
         // A recovery has only what is stored. But its replay publishes again, and sends to the sets that stay.
         let replay_matters = || {
             let stays = |other: &u16| *other != set && !self.deleting.contains_key(other);
-            self.records(placement).any(|set| set.definition.durability == Durability::Journal)
-                && (has_topics || self.sets.iter().any(stays))
+            self.has_journal(placement) && (has_topics || self.sets.iter().any(stays))
         };
         self.stores(set) && self.committed() < since && (!self.is_recovering() || replay_matters())
     }

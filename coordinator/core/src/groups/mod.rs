@@ -303,6 +303,10 @@ impl Group {
         self.sets.iter().flat_map(|&set| placement.shards().of(SetId(set)))
     }
 
+    fn has_journal(&self, placement: &Placement) -> bool {
+        self.records(placement).any(|set| set.definition.durability == Durability::Journal)
+    }
+
     fn interval_ms(&self, placement: &Placement) -> u32 {
         let of = |set: &SetRecord| set.definition.recovery.interval_ms.unwrap_or(INTERVAL_MS_DEFAULT);
         self.records(placement).map(of).min().unwrap_or(INTERVAL_MS_DEFAULT)
@@ -420,8 +424,7 @@ impl Groups {
 
     /// Whether a set of this set's group has a journal.
     pub(crate) fn has_journal(&self, set: &SetRecord, placement: &Placement) -> bool {
-        let is_journaled = |set: &SetRecord| set.definition.durability == Durability::Journal;
-        self.of(set).is_some_and(|group| group.records(placement).any(is_journaled))
+        self.of(set).is_some_and(|group| group.has_journal(placement))
     }
 
     /// The versions of a table that retained checkpoints, or one in progress, need. Each comes after its group's name.
@@ -433,12 +436,11 @@ impl Groups {
 
     /// By name.
     pub(crate) fn constraints(&self) -> BTreeMap<&str, GroupConstraints<'_>> {
-        let all = self.by_name.iter().map(|(name, group)| {
+        BTreeMap::from_iter(self.by_name.iter().map(|(name, group)| {
             let &Group { ref sets, ref deleting, ref store, packed_journal, long_runs, .. } = group;
             let is_recovering = group.is_recovering();
             (name.as_str(), GroupConstraints { sets, deleting, store, packed_journal, long_runs, is_recovering })
-        });
-        all.collect()
+        }))
     }
 
     /// By name.

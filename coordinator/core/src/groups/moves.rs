@@ -77,7 +77,6 @@ impl Groups {
 
     /// Whether a group uses the store with this identity, or moves to it.
     pub(crate) fn has_store(&self, id: &str) -> bool {
-        let mut stores = self.by_name.values().flat_map(|group| group.moving_to.iter().chain([&group.store]));
-        stores.any(|store| store.id == id)
+        self.stores().any(|(_, store)| store.id == id)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Context, Group, Groups};
 use crate::names::list;
+use crate::outcome::{bad, refuse};
 use crate::placement::{Members, Sets};
 use crate::rules::Rules;
 use crate::validate;
@@ -16,10 +17,6 @@ const RESTORED_STREAMS_MAX: usize = 4096;
 const PREFIX_BYTES_MAX: usize = 224;
 /// Stores that a refusal lists.
 const STORES_LISTED_MAX: usize = 4;
-
-fn bad<T>(message: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal::new(RefusalCode::BadRequest, message))
-}
 
 fn named(store: Option<&StoreReport>) -> String {
     store.map_or_else(|| "no store".to_owned(), |store| format!("store {} at {}", store.id, store.location))
@@ -38,7 +35,7 @@ impl Groups {
             let message = format!(
                 "the cluster has reached its limit of {GROUPS_MAX} recovery groups; add the set to one of them"
             );
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+            return refuse(RefusalCode::LimitExceeded, message);
         }
         let mut stores: BTreeMap<Option<&str>, (Option<&StoreReport>, BTreeSet<&str>)> = BTreeMap::new();
         let mut add = |store, user| {
@@ -65,7 +62,7 @@ impl Groups {
             "the nodes of the durable set `{}` must share one store ({why}); start them with the same --store, or name those that do in spec.placement.nodes",
             definition.name
         );
-        Err(Refusal::new(RefusalCode::StoreMismatch, message))
+        refuse(RefusalCode::StoreMismatch, message)
     }
 
     /// Adds a new set to its group, which is created if necessary.
@@ -100,7 +97,7 @@ impl Groups {
                 request.store.escape_debug(),
                 named(Some(&group.store))
             );
-            return Err(Refusal::new(RefusalCode::StoreMismatch, message));
+            return refuse(RefusalCode::StoreMismatch, message);
         }
         let checkpoint = request.checkpoint.clone();
         let cause = format!("restored from {}/{}", checkpoint.prefix, checkpoint.id);
@@ -128,12 +125,12 @@ impl Groups {
             }
             if sets.named(set_name).is_some() {
                 let message = format!("set `{set_name}` exists; delete it first with `ringfleet delete {set_name}`");
-                return Err(Refusal::new(RefusalCode::GroupExists, message));
+                return refuse(RefusalCode::GroupExists, message);
             }
         }
         if self.by_name.contains_key(name) {
             let message = format!("recovery group `{name}` exists; delete its sets, or restore with another --group");
-            return Err(Refusal::new(RefusalCode::GroupExists, message));
+            return refuse(RefusalCode::GroupExists, message);
         }
         let prefix = &request.checkpoint.prefix;
         let is_plain = prefix.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));

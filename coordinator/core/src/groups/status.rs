@@ -5,7 +5,7 @@ use crate::names::list;
 use crate::placement::{Placement, SetRecord, ShardRecord};
 use ringfleet_abi::{Incarnation, SetId};
 use ringfleet_control::durability::GroupInfo;
-use ringfleet_control::{Durability, MigrationPhase, SetState, ShardState};
+use ringfleet_control::{MigrationPhase, SetState, ShardState};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Problems and warnings that are listed for one group.
@@ -205,10 +205,9 @@ impl Group {
                 format!("if the store of group `{name}` is lost, stop no node and run `ringfleet checkpoint create {name} --move-to URL`")
             });
         };
-        let journals = self.records(placement).any(|set| set.definition.durability == Durability::Journal);
         let remedy = if self.is_recovering() {
             "stop it".to_owned()
-        } else if journals && !self.is_all_journaled(placement) {
+        } else if self.has_journal(placement) && !self.is_all_journaled(placement) {
             "stop it; the group's snapshot sets then go back to the last checkpoint".to_owned()
         } else {
             format!("run `ringfleet drain node {node}`")

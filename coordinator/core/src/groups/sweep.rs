@@ -8,7 +8,7 @@ use crate::placement::{Event, Member, Placement};
 use crate::rules::Rules;
 use ringfleet_abi::Incarnation;
 use ringfleet_control::durability::StreamRef;
-use ringfleet_control::{Durability, MigrationPhase, ShardState};
+use ringfleet_control::{MigrationPhase, ShardState};
 use std::collections::BTreeMap;
 
 /// Where a group's shards are.
@@ -132,7 +132,7 @@ impl Group {
 
     fn between_cuts(&mut self, owners: &Owners, cx: &mut Context<'_>) {
         let index = cx.index;
-        let journals = self.records(cx.placement).any(|set| set.definition.durability == Durability::Journal);
+        let journals = self.has_journal(cx.placement);
         for &incarnation in owners.shards.keys().filter(|_| journals) {
             self.writers.entry(incarnation).or_insert_with(|| {
                 self.base.streams.push(StreamRef { prefix: self.prefix.clone(), id: index, incarnation, from: 0 });

@@ -4,6 +4,7 @@ use super::deployment::Deployment;
 use super::history::are_followed;
 use super::{Context, Held, Packages, Switch, Uploaded, Version, sets_of};
 use crate::names::list;
+use crate::outcome::{bad, refuse};
 use crate::placement::Placement;
 use crate::rules::Rules;
 use crate::validate;
@@ -20,12 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const REASON_CHARS_MAX: usize = 1000;
 const RENAMES_MAX: usize = 256;
 
-fn refuse<T>(message: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal::new(RefusalCode::BadRequest, message))
-}
-
 fn beyond<T>(message: String) -> Result<T, Refusal> {
-    Err(Refusal::new(RefusalCode::LimitExceeded, message))
+    refuse(RefusalCode::LimitExceeded, message)
 }
 
 impl Packages {
@@ -49,7 +46,7 @@ impl Packages {
                 self.known(name)?;
                 let sets: BTreeSet<&str> = sets_of(cx.placement, name).map(|set| set.name()).collect();
                 if !sets.is_empty() {
-                    return refuse(format!("actor type `{name}` is used by {}; delete those sets first", list(sets)));
+                    return bad(format!("actor type `{name}` is used by {}; delete those sets first", list(sets)));
                 }
                 if let Some(Uploaded { served, .. }) = self.by_name.remove(name).filter(|it| !it.served.is_empty()) {
                     self.by_name.insert(name.clone(), Uploaded { served, ..Uploaded::default() });
@@ -63,7 +60,7 @@ impl Packages {
         self.by_name.get(name).filter(|ty| ty.held().next().is_some()).map_or_else(
             || {
                 let name: String = name.escape_debug().take(100).collect();
-                refuse(format!("there is no uploaded actor type `{name}`; `ringfleet actor versions` lists them"))
+                bad(format!("there is no uploaded actor type `{name}`; `ringfleet actor versions` lists them"))
             },
             Ok,
         )
@@ -80,7 +77,7 @@ impl Packages {
         validate::name("actor type", name)?;
         let (bytes, note) = (version.package.0.len(), &version.info.note);
         if note.len() > NOTE_BYTES_MAX || note.contains(char::is_control) {
-            return refuse("the note of a version has at most 200 bytes, and no control characters");
+            return bad("the note of a version has at most 200 bytes, and no control characters");
         }
         let kept: usize = self.by_name.values().flat_map(|ty| &ty.versions).map(|it| it.package.0.len()).sum();
         if bytes > PACKAGE_BYTES_MAX || kept + bytes > PACKAGES_BYTES_MAX {
@@ -97,7 +94,7 @@ impl Packages {
         }
         let has_linked = |member: &&crate::placement::Member| member.actor_type(name).is_some();
         if let Some(member) = cx.placement.members().alive().find(has_linked).filter(|_| old.is_none()) {
-            return refuse(format!(
+            return bad(format!(
                 "node {} has a type `{name}` linked in; give the uploaded one another name",
                 member.name
             ));
@@ -107,9 +104,7 @@ impl Packages {
         if old.is_some_and(|old| old.tenant != tenant)
             || sets_of(cx.placement, name).any(|set| tenant.as_deref().is_some_and(|only| only != set.tenant()))
         {
-            return refuse(format!(
-                "actor type `{name}` exists for other tenants; delete it first, or use another name"
-            ));
+            return bad(format!("actor type `{name}` exists for other tenants; delete it first, or use another name"));
         }
         // The same bytes again keep their number, so a put can be repeated.
         let same = old.and_then(|old| old.current.as_ref()).filter(|it| it.version.package == version.package);
@@ -142,7 +137,7 @@ impl Packages {
         let Some(version) = ty.versions.iter().rfind(fits).cloned() else {
             let what = wanted.map_or(format!("version before {current}"), |wanted| format!("version {wanted}"));
             let retained = Vec::from_iter(ty.versions.iter().map(|it| it.info.version.to_string())).join(", ");
-            return refuse(format!("actor type `{name}` has no {what}; retained versions: {retained}"));
+            return bad(format!("actor type `{name}` has no {what}; retained versions: {retained}"));
         };
         let is_rollback = version.info.version < current;
         self.begin_switch(name, version, options, is_rollback, cx).map(drop)
@@ -159,7 +154,7 @@ impl Packages {
     ) -> Result<&mut Uploaded, Refusal> {
         let members = cx.placement.members();
         if members.alive().next().is_none() {
-            return refuse("no node is running that could verify the package");
+            return bad("no node is running that could verify the package");
         }
         if !members.are_upgraded(cx.rules) {
             return Err(Refusal::upgrade_required("an uploaded actor type"));
@@ -178,7 +173,7 @@ impl Packages {
             Some(_) => true,
         };
         if self.by_name.get(name).is_some_and(is_busy) {
-            return refuse(format!(
+            return bad(format!(
                 "actor type `{name}` is being switched; `ringfleet actor versions {name}` says what that waits for"
             ));
         }
@@ -255,10 +250,10 @@ impl Packages {
                 let message = format!(
                     "the cluster has the uploaded actor type `{name}`, which node {node} cannot run; upgrade it"
                 );
-                return Err(Refusal::new(RefusalCode::UpgradeRequired, message));
+                return refuse(RefusalCode::UpgradeRequired, message);
             }
             if types.iter().any(|report| report.name == *name) {
-                return refuse(format!(
+                return bad(format!(
                     "node {node} has a type `{name}` linked in, and the cluster an uploaded one; remove either (`ringfleet actor delete {name}`)"
                 ));
             }
@@ -273,7 +268,7 @@ impl Packages {
         self.check_tenant(definition)?;
         match &ty.switch {
             Some(switch) if ty.staged.is_some() && !switch.options.dry_run => {
-                refuse(format!("actor type `{name}` is being switched; apply the set when that has ended"))
+                bad(format!("actor type `{name}` is being switched; apply the set when that has ended"))
             }
             _ => Ok(()),
         }
@@ -289,7 +284,7 @@ impl Packages {
 
 fn check_description(name: &str, Description { report, tables, .. }: &Description) -> Result<(), Refusal> {
     if report.name != name {
-        return refuse(format!("the package holds the type `{}`", report.name));
+        return bad(format!("the package holds the type `{}`", report.name));
     }
     validate::actor_type(report, false)?;
     validate::tables(&[TypeTables { actor_type: name.to_owned(), tables: tables.clone() }], Rules::V4)

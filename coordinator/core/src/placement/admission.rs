@@ -3,6 +3,7 @@
 use super::rollout::Rollout;
 use super::{Members, Placement, SetPlacement, SetRecord, Sets};
 use crate::names::list;
+use crate::outcome::{bad, refuse};
 use crate::rules::Rules;
 use crate::validate;
 use ringfleet_abi::KeySpace;
@@ -47,12 +48,12 @@ impl Placement {
         if let Some(other) = self.sets.all().find(|record| record.tag == tag && record.tenant() == definition.tenant) {
             let message =
                 format!("the name `{name}` has the same tag {tag:#010x} as `{}`; choose another", other.name());
-            return Err(Refusal::new(RefusalCode::TagCollision, message));
+            return refuse(RefusalCode::TagCollision, message);
         }
         self.check_set_ids(1)?;
         if self.sets.by_id.len() >= SETS_AT_ONCE_MAX {
             let message = format!("the cluster has reached its limit of {SETS_AT_ONCE_MAX} sets; delete one first");
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+            return refuse(RefusalCode::LimitExceeded, message);
         }
         self.check_room_for_shards(definition.shards, rules)?;
         self.members.check_key_type(definition, rules)?;
@@ -81,7 +82,7 @@ impl Placement {
         let total = have + usize::from(shards);
         if total > limit {
             let message = format!("the cluster has {have} of at most {limit} shards; {shards} more do not fit");
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+            return refuse(RefusalCode::LimitExceeded, message);
         }
         let old = self.members.alive().filter(|member| !member.placement.profile.large_clusters);
         let old: BTreeSet<&str> = old.map(|member| member.name.as_str()).collect();
@@ -92,7 +93,7 @@ impl Placement {
             "more than {SHARDS_MAX} shards in a set, or {SHARDS_TOTAL_MAX} in the cluster, need every node upgraded and ready; waiting for {}",
             list(old)
         );
-        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+        refuse(RefusalCode::UpgradeRequired, message)
     }
 
     /// Bulk messages and large states reach links, journals and checkpoints, so no node of an earlier release runs beside a wide set.
@@ -101,14 +102,14 @@ impl Placement {
         let Some(set) = self.sets.all().find(|set| is_wide(&set.definition.actor_type)) else { return Ok(()) };
         let message =
             format!("set `{}` has wide actors, which need data protocol 5; upgrade node `{node}`", set.name());
-        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+        refuse(RefusalCode::UpgradeRequired, message)
     }
 
     /// An older node would leave the columns of keys out of the checkpoints that it completes.
     pub(super) fn check_no_key_columns(&self, node: &str) -> Result<(), Refusal> {
         let Some(set) = self.sets.all().find(|set| !set.definition.key_columns.is_empty()) else { return Ok(()) };
         let message = format!("set `{}` has a key type that node `{node}` does not know; upgrade it", set.name());
-        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+        refuse(RefusalCode::UpgradeRequired, message)
     }
 
     /// An older node would restart the actors of a set that skips, and so erase their states.
@@ -116,7 +117,7 @@ impl Placement {
         let Some(set) = self.sets.all().find(|set| set.definition.failures().skips()) else { return Ok(()) };
         let message =
             format!("set `{}` has the policy `skip`, which node `{node}` does not know; upgrade it", set.name());
-        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+        refuse(RefusalCode::UpgradeRequired, message)
     }
 
     /// An older node would store provenance under the set's name alone, where no other node looks for it.
@@ -125,7 +126,7 @@ impl Placement {
         let Some(set) = self.sets.all().find(keeps) else { return Ok(()) };
         let message =
             format!("set `{}` keeps provenance in a folder that node `{node}` does not know; upgrade it", set.name());
-        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+        refuse(RefusalCode::UpgradeRequired, message)
     }
 }
 
@@ -138,8 +139,7 @@ impl Members {
         if bare.is_empty() {
             return Ok(());
         }
-        let message = format!("spec.provenance needs a store, and these nodes have none: {}", list(bare));
-        Err(Refusal::new(RefusalCode::BadRequest, message))
+        bad(format!("spec.provenance needs a store, and these nodes have none: {}", list(bare)))
     }
 
     fn check_listed(&self, definition: &SetDefinition) -> Result<(), Refusal> {
@@ -148,7 +148,7 @@ impl Members {
             None => Ok(()),
             Some(node) => {
                 let message = format!("spec.placement.nodes names `{node}`; known nodes: {}", list(known));
-                Err(Refusal::new(RefusalCode::UnknownNode, message))
+                refuse(RefusalCode::UnknownNode, message)
             }
         }
     }
@@ -160,8 +160,7 @@ impl Members {
             return Ok(());
         }
         if definition.keys != Keys::Hashed {
-            let message = format!("spec.key_type `{key_type}` needs hashed keys; leave out spec.keys");
-            return Err(Refusal::new(RefusalCode::BadRequest, message));
+            return bad(format!("spec.key_type `{key_type}` needs hashed keys; leave out spec.keys"));
         }
         let feature = format!("spec.key_type `{key_type}`");
         if !definition.key_columns.is_empty() {
@@ -186,10 +185,9 @@ impl Members {
     fn check_wide_set(&self, definition: &SetDefinition, report: &TypeReport, rules: Rules) -> Result<(), Refusal> {
         let TypeReport { name, state_bytes, .. } = report;
         if *state_bytes as usize > STATE_BYTES_MAX && KeySpace::from(definition.keys) == KeySpace::Hashed {
-            let message = format!(
+            return bad(format!(
                 "an actor of type `{name}` has {state_bytes} bytes of state, and hashed keys allow {STATE_BYTES_MAX}; set spec.keys to dense"
-            );
-            return Err(Refusal::new(RefusalCode::BadRequest, message));
+            ));
         }
         // Earlier rules know no wide type, whatever a report says.
         if !report.is_wide() || rules < Rules::V3 {
@@ -223,14 +221,14 @@ impl Members {
                 });
                 let known: BTreeSet<&str> = offered.map(|report| report.name.as_str()).collect();
                 let message = format!("no live node has the actor type `{actor_type}`; known types: {}", list(known));
-                Err(Refusal::new(RefusalCode::UnknownType, message))
+                refuse(RefusalCode::UnknownType, message)
             }
             [one, other, ..] => {
                 let message = format!(
                     "live nodes report `{actor_type}` with code {:016x} and layout {:016x} {{ {} }}, and with code {:016x} and layout {:016x} {{ {} }}; run one build on all nodes",
                     one.code_hash, one.layout_hash, one.layout, other.code_hash, other.layout_hash, other.layout
                 );
-                Err(Refusal::new(RefusalCode::TypeConflict, message))
+                refuse(RefusalCode::TypeConflict, message)
             }
         }
     }
@@ -245,8 +243,7 @@ impl Sets {
         while let Some(parent) = of.on_failure.as_ref().and_then(|on_failure| on_failure.parent.as_deref()) {
             if parent == chain[0] {
                 chain.push(parent);
-                let message = format!("spec.on_failure.parent leads back to the set: {}", chain.join(" -> "));
-                return Err(Refusal::new(RefusalCode::BadRequest, message));
+                return bad(format!("spec.on_failure.parent leads back to the set: {}", chain.join(" -> ")));
             }
             let Some(record) = self.named(parent).filter(|record| record.state == SetState::Active) else {
                 // Only its own parent has to be there: one further up may have been deleted.
@@ -286,8 +283,4 @@ impl Sets {
             None => Ok(()),
         }
     }
-}
-
-fn bad<T>(message: String) -> Result<T, Refusal> {
-    Err(Refusal::new(RefusalCode::BadRequest, message))
 }

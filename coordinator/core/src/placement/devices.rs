@@ -13,7 +13,8 @@
 
 use super::{Context, Placement};
 use crate::changes::Part;
-use ringfleet_control::{Refusal, RefusalCode};
+use crate::outcome::bad;
+use ringfleet_control::Refusal;
 
 record! {
     /// One device of a live member.
@@ -52,18 +53,16 @@ impl Placement {
         };
         let (node, name, count) = (member.node, member.name.clone(), member.device_states.len());
         let Some(state) = member.device_states.get_mut(usize::from(device)) else {
-            let message = format!("node `{name}` has {count} devices and reports device {device}");
-            return Err(Refusal::new(RefusalCode::BadRequest, message));
+            return bad(format!("node `{name}` has {count} devices and reports device {device}"));
         };
         let before = *state;
         if generation < before.generation || (generation == before.generation && up == before.up) {
             return Ok(false);
         }
         if generation == before.generation && up {
-            let message = format!(
+            return bad(format!(
                 "generation {generation} of device {device} of node `{name}` is lost; a device that is back has a new generation"
-            );
-            return Err(Refusal::new(RefusalCode::BadRequest, message));
+            ));
         }
         *state = DeviceState { generation, up, since_index: cx.index };
         cx.note(Part::Member(node));

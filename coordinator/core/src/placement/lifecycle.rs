@@ -10,7 +10,7 @@ use super::loads::Loads;
 use super::planner;
 use super::{Context, Event, Placement, Residence, SetRecord};
 use crate::changes::Part;
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, bad, refuse};
 use crate::rules::Rules;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
@@ -41,7 +41,7 @@ impl Placement {
             || cx.constraints.group(&old).is_some_and(|it| it.deleting.contains_key(&set))
         {
             let message = format!("set `{}` is being deleted; apply it again when it is gone", old.name());
-            return Err(Refusal::new(RefusalCode::SetDeleting, message));
+            return refuse(RefusalCode::SetDeleting, message);
         }
         check_fixed(&old.definition, definition)?;
         let workers = definition.workers.or(old.definition.workers).filter(|_| definition.colocate_with.is_none());
@@ -88,7 +88,7 @@ impl Placement {
                 other.layout_hash,
                 other.layout
             );
-            return Err(Refusal::new(RefusalCode::LayoutChanged, message));
+            return refuse(RefusalCode::LayoutChanged, message);
         }
         let bound =
             |report: &&TypeReport| report.code_hash == record.code_hash && report.layout_hash == record.layout_hash;
@@ -111,17 +111,15 @@ impl Placement {
         cx: &mut Context<'_>,
     ) -> Result<Outcome, Refusal> {
         if workers == 0 {
-            return Err(Refusal::new(RefusalCode::BadRequest, "workers is 0; it must be at least 1"));
+            return bad("workers is 0; it must be at least 1");
         }
         let set = self.sets.active(name)?;
         let Some(record) = self.sets.by_id.get_mut(&set) else { panic!("C1: set {set} was just found") };
         if discard_state && record.group().is_some() {
-            let message = format!("set `{name}` is durable and cannot discard its state; scale it without that option");
-            return Err(Refusal::new(RefusalCode::BadRequest, message));
+            return bad(format!("set `{name}` is durable and cannot discard its state; scale it without that option"));
         }
         if let Some(other) = &record.definition.colocate_with {
-            let message = format!("set `{name}` uses the workers of `{other}`; scale that set");
-            return Err(Refusal::new(RefusalCode::BadRequest, message));
+            return bad(format!("set `{name}` uses the workers of `{other}`; scale that set"));
         }
         let before = record.definition.workers.replace(workers);
         let planned = if !discard_state && self.is_movable(SetId(set)) {
@@ -154,7 +152,7 @@ impl Placement {
             Err(refusal) if refusal.code == RefusalCode::SetDeleting => {
                 if self.sets.named(name).is_some_and(SetRecord::is_replaced) {
                     let message = format!("set `{name}` is being recreated; delete it when that has ended");
-                    return Err(Refusal::new(RefusalCode::SetDeleting, message));
+                    return refuse(RefusalCode::SetDeleting, message);
                 }
                 let set = self.sets.named(name).map_or(0, |record| record.set);
                 return Ok(Outcome::Set { set, change: SetChange::Deleting, index: cx.index });
@@ -254,7 +252,7 @@ impl Placement {
                 "no {} workers have room for the {total} shards of set `{name}`; allow more, add nodes, or wait for those in quarantine",
                 record.bound()
             );
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+            return refuse(RefusalCode::LimitExceeded, message);
         };
         if !releases.is_empty() && !discard_state {
             let message = format!(
@@ -262,7 +260,7 @@ impl Placement {
                 releases.len(),
                 resident.len()
             );
-            return Err(Refusal::new(RefusalCode::StateWouldBeLost, message));
+            return refuse(RefusalCode::StateWouldBeLost, message);
         }
         Ok(releases)
     }
@@ -298,7 +296,7 @@ fn check_fixed(old: &SetDefinition, new: &SetDefinition) -> Result<(), Refusal> 
     let differs = |field: &str, old: &dyn std::fmt::Debug, new: &dyn std::fmt::Debug| {
         let message =
             format!("spec.{field} of set `{name}` is {old:?} and cannot become {new:?}; delete the set first");
-        Err(Refusal::new(RefusalCode::FieldFixed, message))
+        refuse(RefusalCode::FieldFixed, message)
     };
     if old.actor_type != new.actor_type {
         return differs("type", &old.actor_type, &new.actor_type);
@@ -321,7 +319,7 @@ fn check_fixed(old: &SetDefinition, new: &SetDefinition) -> Result<(), Refusal> 
     if old.failures().skips() != new.failures().skips() {
         let change = if new.failures().skips() { "become" } else { "stop being" };
         let message = format!("spec.on_failure of set `{name}` cannot {change} `skip`; delete the set first");
-        return Err(Refusal::new(RefusalCode::FieldFixed, message));
+        return refuse(RefusalCode::FieldFixed, message);
     }
     if old.on_failure != new.on_failure {
         return differs("on_failure", &old.on_failure, &new.on_failure);

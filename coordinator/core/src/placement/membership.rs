@@ -10,11 +10,11 @@
 //! An incarnation is the index of the record that admitted it: unique, growing, never given again, and comparable with
 //! the placement index (`NodeView::fence`).
 
-use super::{Context, DeviceState, NodePlacement, NodeTables, Placement, Residence};
+use super::{Context, DeviceState, NodePlacement, Placement, Residence};
 use crate::changes::Part;
 use crate::limits::GONE_KEPT;
 use crate::names::list;
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, bad, refuse};
 use crate::rules::Rules;
 use crate::validate;
 use ringfleet_abi::Incarnation;
@@ -225,10 +225,7 @@ impl Members {
             ));
         };
         match device.filter(|&device| usize::from(device) >= member.devices.len()) {
-            Some(device) => {
-                let message = format!("node `{name}` has no device {device}; see `ringfleet get devices`");
-                Err(Refusal::new(RefusalCode::BadRequest, message))
-            }
+            Some(device) => bad(format!("node `{name}` has no device {device}; see `ringfleet get devices`")),
             None => Ok(member),
         }
     }
@@ -262,7 +259,7 @@ impl Members {
         let message = format!(
             "{feature} needs every node at data protocol 5, and started after the coordinators were upgraded; waiting for {old}"
         );
-        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+        refuse(RefusalCode::UpgradeRequired, message)
     }
 
     /// Refuses `feature` unless [`Rules::V4`] are in effect, and every live node implements their features.
@@ -279,8 +276,7 @@ impl Members {
         if old.is_empty() {
             return Ok(());
         }
-        let message = format!("{feature} needs every node upgraded; waiting for {}", list(old));
-        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+        refuse(RefusalCode::UpgradeRequired, format!("{feature} needs every node upgraded; waiting for {}", list(old)))
     }
 
     /// Refuses unless every live node enforces borders and limits.
@@ -289,7 +285,7 @@ impl Members {
         let message = format!(
             "every node must be upgraded, and started after the coordinators were, to enforce this; waiting for {old}"
         );
-        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+        refuse(RefusalCode::UpgradeRequired, message)
     }
 
     pub(super) fn is_lost_since(&self, end: Residence, index: u64) -> bool {
@@ -304,7 +300,7 @@ impl Members {
         // Also for a node that has been here before: whoever is gone does not count.
         if self.alive().count() >= MEMBERS_MAX {
             let message = format!("the cluster has reached its limit of {MEMBERS_MAX} nodes");
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+            return refuse(RefusalCode::LimitExceeded, message);
         }
         let taken: usize = self.alive().map(Member::view_bytes_max).sum();
         let more = MemberView::bytes_max(name, data_addr, http_addr, devices.len());
@@ -312,7 +308,7 @@ impl Members {
             let message = format!(
                 "the nodes of the cluster take {taken} bytes of a view, at most {MEMBERS_VIEW_BYTES_MAX}; the {more} of node `{name}` do not fit (use fewer devices, or shorter names and addresses)"
             );
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+            return refuse(RefusalCode::LimitExceeded, message);
         }
         let known = self.named(name);
         let node = known.map_or(self.last_id + 1, |member| member.node);
@@ -363,11 +359,11 @@ impl Placement {
             }
             let message =
                 format!("a node `{name}` is alive at {}; stop it, or wait until its lease has ended", member.data_addr);
-            return Err(Refusal::new(RefusalCode::NameInUse, message));
+            return refuse(RefusalCode::NameInUse, message);
         }
         if !join.large_clusters && self.is_large() {
             let message = format!("the cluster has more shards than node `{name}` supports; upgrade it");
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+            return refuse(RefusalCode::LimitExceeded, message);
         }
         if !join.is_current && rules >= Rules::V3 {
             self.check_no_wide_set(name)?;
@@ -437,11 +433,5 @@ impl Placement {
             self.capacity_added(cx.index);
             self.place_pending(cx);
         }
-    }
-
-    /// Lends `tables` what each live node has said about them, after the node's incarnation and actor types.
-    pub(crate) fn node_tables_mut(&mut self) -> impl Iterator<Item = (u64, &[TypeReport], &mut NodeTables)> {
-        let alive = self.members.by_id.values_mut().filter(|member| member.is_alive());
-        alive.map(|member| (member.incarnation, &member.types[..], &mut member.placement.tables))
     }
 }

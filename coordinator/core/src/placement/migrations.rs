@@ -160,10 +160,9 @@ impl Placement {
 
     /// Applies one report. It counts only from the right end and in the right phase, so repeats are harmless.
     pub(super) fn migration_reported(&mut self, incarnation: u64, report: &MigrationReport, cx: &mut Context<'_>) {
-        let Some(migration) = self.migrations.active.get(&report.id) else { return };
+        let Some(migration) = self.migrations.active.get_mut(&report.id) else { return };
         let is_durable =
             self.sets.get(migration.plan.shard_id().set.0).is_some_and(|set| cx.constraints.group(set).is_some());
-        let Some(migration) = self.migrations.active.get_mut(&report.id) else { return };
         let plan = migration.plan;
         let from_source = migration.source.incarnation == incarnation && !migration.source_done;
         let from_target = plan.target.incarnation == incarnation && !migration.target_done;

@@ -134,9 +134,8 @@ impl<'a> Planning<'a> {
 
     /// Why no shard of the set can move for now.
     fn standstill(&self, set: u16) -> Option<&'static str> {
-        let set = self.sets.get(set)?;
-        let recovers = self.constraints.is_recovering(set).then_some("its group is recovering");
-        recovers.or(set.placement.is_fixed.then_some("its type is being changed"))
+        let recovers = self.is_recovering(set).then_some("its group is recovering");
+        recovers.or(self.sets.get(set)?.placement.is_fixed.then_some("its type is being changed"))
     }
 
     fn is_recovering(&self, set: u16) -> bool {

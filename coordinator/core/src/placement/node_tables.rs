@@ -1,6 +1,6 @@
 //! The shared tables that each node declares and holds. A node gets the shards of a set only once it holds the set's tables.
 
-use super::{Member, Obstacle, Placement, SetRecord, Sets, ShardRecord};
+use super::{Join, Member, Obstacle, Placement, SetRecord, Sets};
 use crate::rules::Rules;
 use crate::validate;
 use ringfleet_abi::SetId;
@@ -27,7 +27,7 @@ impl NodeTables {
     }
 
     /// The tables that the node's build of a type reads.
-    pub(crate) fn declared(&self, actor_type: &str) -> &[TableSchema] {
+    fn declared(&self, actor_type: &str) -> &[TableSchema] {
         self.declared.iter().find(|ty| ty.actor_type == actor_type).map_or(&[], |ty| &ty.tables)
     }
 
@@ -60,6 +60,29 @@ impl NodeTables {
 
     pub(crate) fn schema_for(&self, set: &SetRecord, name: &str) -> Option<&TableSchema> {
         self.declared(&set.definition.actor_type).iter().find(|table| table.name == local_name(name))
+    }
+}
+
+impl Placement {
+    /// Records what a joining node declares, also for nodes with the same code that have joined before rules 3.
+    pub(crate) fn declare_tables(&mut self, join: &Join<'_>, rules: Rules) {
+        for mut ty in join.tables.iter().cloned() {
+            // Coordinators of earlier rules do not know these fields.
+            for table in ty.tables.iter_mut().filter(|_| rules < Rules::V4) {
+                (table.features, table.outputs) = (Vec::new(), None);
+            }
+            let code = join.types.iter().find(|report| report.name == ty.actor_type).map(|report| report.code_hash);
+            for member in self.members.by_id.values_mut().filter(|member| member.is_alive()) {
+                let is_twin = member.types.iter().any(|it| it.name == ty.actor_type && Some(it.code_hash) == code);
+                if is_twin && member.placement.tables.declared(&ty.actor_type).is_empty() {
+                    member.placement.tables.declared.push(ty.clone());
+                }
+            }
+        }
+    }
+
+    pub(crate) fn node_tables_mut(&mut self, incarnation: u64) -> Option<&mut NodeTables> {
+        Some(&mut self.members.live_mut(incarnation)?.placement.tables)
     }
 }
 
@@ -104,10 +127,7 @@ impl TableConstraints<'_> {
     ) -> Option<Obstacle<'a>> {
         self.held_on(&member.placement.tables, set).next()?;
         self.missing(&member.placement.tables, set).or_else(|| {
-            let has_run = |(_, shard): (_, &ShardRecord)| {
-                shard.owner.is_some() || (shard.epoch > 0 && shard.since_index > member.incarnation)
-            };
-            if placement.shards().of(SetId(set.set)).any(has_run) {
+            if placement.shards.has_run(SetId(set.set), member.incarnation) {
                 return None;
             }
             let is_loading = |other: &&Member| {

@@ -2,8 +2,7 @@
 //! successor takes its place.
 
 use super::inventory::Inventory;
-use super::rollout::Rollout;
-use super::{Context, Obstacle, Placement, Planning, Residence, SetPlacement, SetRecord, Sets};
+use super::{Context, Obstacle, Placement, Planning, Residence, SetRecord, Sets};
 use crate::changes::Part;
 use ringfleet_abi::SetId;
 use ringfleet_abi::limits::SETS_MAX;
@@ -62,18 +61,8 @@ impl Placement {
 
     /// The record for [`Self::create_set`]. `old` is bound to the current version of its type, like every set of an uploaded one.
     pub(crate) fn successor_of(&self, old: &SetRecord, definition: SetDefinition, index: u64) -> SetRecord {
-        SetRecord {
-            set: self.sets.last_id + 1,
-            definition,
-            tag: old.tag,
-            code_hash: old.code_hash,
-            layout_hash: old.layout_hash,
-            layout: old.layout.clone(),
-            state: SetState::Active,
-            since_index: index,
-            rollout: Rollout::default(),
-            placement: SetPlacement::default(),
-        }
+        let (set, state, (rollout, placement)) = (self.sets.last_id + 1, SetState::Active, Default::default());
+        SetRecord { set, definition, state, since_index: index, rollout, placement, ..old.clone() }
     }
 }
 

@@ -4,17 +4,13 @@ use super::inventory::Inventory;
 use super::{
     Context, Event, Member, Move, NodePlacement, Obstacle, Placement, PlacementCommand, Planning, Residence, SetRecord,
 };
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, bad, refuse};
 use crate::validate;
 use ringfleet_abi::{SetId, ShardId, ShardIndex};
 use ringfleet_control::limits::{MIGRATIONS_MAX, TYPES_MAX};
 use ringfleet_control::{
     Cordon, CordonMode, Destination, DeviceKind, MoveCause, NodeProfile, Refusal, RefusalCode, Released, ShardState,
 };
-
-fn bad<T>(message: String) -> Result<T, Refusal> {
-    Err(Refusal::new(RefusalCode::BadRequest, message))
-}
 
 impl Placement {
     pub(crate) fn execute(&mut self, command: &PlacementCommand, cx: &mut Context<'_>) -> Result<Outcome, Refusal> {
@@ -202,13 +198,13 @@ impl Planning<'_> {
         }
         if let Some(migration) = self.migrations.of_shard(shard) {
             let message = format!("the shard is moving already; wait for migration {}", migration.info.id);
-            return Err(Refusal::new(RefusalCode::ShardMoving, message));
+            return refuse(RefusalCode::ShardMoving, message);
         }
         if self.migrations.active.len() >= MIGRATIONS_MAX {
             let message = format!(
                 "{MIGRATIONS_MAX} migrations are in progress, which is the limit; try again when some have finished"
             );
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+            return refuse(RefusalCode::LimitExceeded, message);
         }
         if !self.members.can_migrate(source) {
             return bad(Obstacle::CannotMigrate.explain(&self.members[source.node], source.device));

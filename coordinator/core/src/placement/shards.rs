@@ -98,6 +98,11 @@ impl Shards {
             .filter_map(|(shard, record)| record.owner.map(|owner| (shard, owner)))
     }
 
+    /// Whether a shard of the set has an owner, or has lost one since this incarnation joined.
+    pub(super) fn has_run(&self, set: SetId, incarnation: u64) -> bool {
+        self.of(set).any(|(_, shard)| shard.owner.is_some() || (shard.epoch > 0 && shard.since_index > incarnation))
+    }
+
     /// Whether the shard still has the residence for which the move was planned.
     pub(super) fn is_at_source(&self, plan: &Move) -> bool {
         self.by_id

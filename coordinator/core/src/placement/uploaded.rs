@@ -121,9 +121,7 @@ impl Placement {
         }
         let mut loading = self.members.alive().filter(|other| lack(other) == Some(&None) && set.allows(other));
         let other = loading.next()?;
-        let has_run = |(_, it): (_, &super::ShardRecord)| {
-            it.owner.is_some() || it.epoch > 0 && it.since_index > member.incarnation
-        };
-        (!self.shards.of(SetId(set.set)).any(has_run)).then_some(Obstacle::OtherLoads { node: &other.name })
+        let has_run = self.shards.has_run(SetId(set.set), member.incarnation);
+        (!has_run).then_some(Obstacle::OtherLoads { node: &other.name })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Nodes of earlier releases enforce neither, so none of them is a member while there is one.
 
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, bad, refuse};
 use crate::validate;
 use ringfleet_control::credentials::{
     Credential, CredentialChange, CredentialView, Holder, MESSAGES_PER_S_MIN, RATE_LIMITS_MAX, REASON_BYTES_MAX,
@@ -22,13 +22,9 @@ record! {
     }
 }
 
-fn bad<T>(message: String) -> Result<T, Refusal> {
-    Err(Refusal::new(RefusalCode::BadRequest, message))
-}
-
 fn full<T>(limit: usize, what: &str) -> Result<T, Refusal> {
     let message = format!("the cluster has reached its limit of {limit} {what}; remove those of expired certificates");
-    Err(Refusal::new(RefusalCode::LimitExceeded, message))
+    refuse(RefusalCode::LimitExceeded, message)
 }
 
 pub(super) fn check_rate(messages_per_s: Option<u64>) -> Result<(), Refusal> {
@@ -160,6 +156,6 @@ impl Credentials {
             return Ok(());
         }
         let message = format!("the cluster has revocations or rate limits, which node `{node}` ignores; upgrade it");
-        Err(Refusal::new(RefusalCode::UpgradeRequired, message))
+        refuse(RefusalCode::UpgradeRequired, message)
     }
 }

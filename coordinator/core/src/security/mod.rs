@@ -27,7 +27,6 @@ use ringfleet_control::Refusal;
 use ringfleet_control::audit::{AuditLog, Origin, Refused};
 use ringfleet_control::credentials::CredentialChange;
 use ringfleet_control::tenants::TenantChange;
-use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
 
 record! {
@@ -78,6 +77,17 @@ pub(crate) struct Context<'a> {
 }
 
 impl Security {
+    /// From the fields of a snapshot.
+    pub(crate) fn new(
+        last_session: u32,
+        sessions: Sessions,
+        credentials: Credentials,
+        audit: Audit,
+        tenants: Tenants,
+    ) -> Self {
+        Self { last_session, sessions, credentials, audit, tenants }
+    }
+
     pub(crate) const fn credentials(&self) -> &Credentials {
         &self.credentials
     }
@@ -146,38 +156,5 @@ impl Security {
         self.last_session.hash(hasher);
         self.sessions.hash_recent(kept, hasher);
         AuditLog::ALL.map(|log| self.audit.range(log)).hash(hasher);
-    }
-}
-
-/// The fields of a snapshot that are security's.
-pub(crate) struct Stored<'a> {
-    pub(crate) last_session: u32,
-    pub(crate) sessions: Cow<'a, Sessions>,
-    pub(crate) credentials: Cow<'a, Credentials>,
-    pub(crate) audit: Cow<'a, Audit>,
-    pub(crate) tenants: Cow<'a, Tenants>,
-}
-
-impl<'a> From<&'a Security> for Stored<'a> {
-    fn from(Security { last_session, sessions, credentials, audit, tenants }: &'a Security) -> Self {
-        Self {
-            last_session: *last_session,
-            sessions: Cow::Borrowed(sessions),
-            credentials: Cow::Borrowed(credentials),
-            audit: Cow::Borrowed(audit),
-            tenants: Cow::Borrowed(tenants),
-        }
-    }
-}
-
-impl From<Stored<'_>> for Security {
-    fn from(stored: Stored<'_>) -> Self {
-        Self {
-            last_session: stored.last_session,
-            sessions: stored.sessions.into_owned(),
-            credentials: stored.credentials.into_owned(),
-            audit: stored.audit.into_owned(),
-            tenants: stored.tenants.into_owned(),
-        }
     }
 }

@@ -180,9 +180,7 @@ impl ClusterState {
         let (rules, changes) = (self.rules, &mut self.changes);
         let mut cx = placement::Context { index, rules, changes, constraints: &constraints, events: Vec::new() };
         let result = call(&mut self.placement, &mut cx);
-        let events = cx.events;
-        drop(constraints);
-        events.into_iter().for_each(|(set, event)| self.groups.handle(index, set, event));
+        cx.events.into_iter().for_each(|(set, event)| self.groups.handle(index, set, event));
         result
     }
 
@@ -202,7 +200,7 @@ impl ClusterState {
         let retired = self.packages.retired_after_join(&join.types, self.rules, &self.placement)?;
         let joined = self.with_placement(index, |placement, cx| placement.admit(join, cx))?;
         self.packages.set_retired(retired);
-        tables::declare(&join.types, join.tables, self.rules, &mut self.placement);
+        self.placement.declare_tables(join, self.rules);
         self.with_placement(index, Placement::gather);
         Ok(joined)
     }
@@ -415,28 +413,29 @@ impl ClusterState {
     pub(super) fn with_security<T>(
         &mut self,
         index: u64,
-        call: impl FnOnce(&mut Security, &mut security::Context<'_>) -> T,
-    ) -> T {
-        let (rules, request_ms, names) =
-            (self.rules, self.request_ms, self.topics.names().chain(self.tables.names()).collect());
-        let Self { changes, placement, .. } = self;
-        call(&mut self.security, &mut security::Context { index, rules, request_ms, changes, placement, names })
+        call: impl FnOnce(&mut Security, &mut security::Context<'_>) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let Self { rules, request_ms, changes, placement, tables, topics, security, .. } = self;
+        let (reserved, names) =
+            (security.tenants().reservations().clone(), topics.names().chain(tables.names()).collect());
+        let mut cx = security::Context { index, rules: *rules, request_ms: *request_ms, changes, placement, names };
+        let result = call(security, &mut cx)?;
+        if *security.tenants().reservations() != reserved {
+            self.with_placement(index, Placement::reservations_changed);
+        }
+        Ok(result)
     }
 
     fn execute_security(&mut self, index: u64, command: &SecurityCommand) -> Result<Outcome, Refusal> {
         if let SecurityCommand::Tenant(TenantChange::Grant { set, to, is_granted: true }) = command {
             self.packages.check_messages_of_guest((set, to), self.rules, self.network())?;
         }
-        let reserved = self.security.tenants().reservations().clone();
         let outcome = self.with_security(index, |security, cx| security.execute(command, cx))?;
         if self.rules >= Rules::V4 {
             let tenants = self.security.tenants();
             self.placement.forget_migrations(|name| tenants.check_exists(tenant_of(name)).is_err());
         }
         self.topics.tenants_changed(self.security.tenants());
-        if *self.security.tenants().reservations() != reserved {
-            self.with_placement(index, Placement::reservations_changed);
-        }
         Ok(outcome)
     }
 }

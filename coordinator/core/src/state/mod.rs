@@ -27,7 +27,7 @@ use crate::command::Command;
 use crate::groups::Groups;
 use crate::limits::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN};
 use crate::operations::Operations;
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, refuse};
 use crate::packages::Packages;
 use crate::placement::Placement;
 use crate::rules::Rules;
@@ -124,8 +124,7 @@ impl ClusterState {
         if self.cluster == cluster {
             return Ok(Outcome::Done);
         }
-        let message = format!("the data belongs to cluster `{}`, not to `{cluster}`", self.cluster);
-        Err(Refusal::new(RefusalCode::WrongCluster, message))
+        refuse(RefusalCode::WrongCluster, format!("the data belongs to cluster `{}`, not to `{cluster}`", self.cluster))
     }
 
     /// The cluster's name; empty before the first record.

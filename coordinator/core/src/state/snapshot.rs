@@ -9,13 +9,12 @@ use crate::changes::Changes;
 use crate::groups::Groups;
 use crate::operations::Operations;
 use crate::packages::Packages;
-use crate::placement::{Member, Migrations, SetRecord, ShardRecord};
+use crate::placement::{self, Member, Migrations, SetRecord, ShardRecord};
 use crate::rules::Rules;
-use crate::security::{Audit, Credentials, Sessions, Tenants};
+use crate::security::{Audit, Credentials, Security, Sessions, Tenants};
 use crate::tables::Tables;
 use crate::topics::Topics;
 use crate::upkeep::Upkeep;
-use crate::{placement, security};
 use ringfleet_abi::hash::fnv1a64;
 use ringfleet_abi::mutants::{Mutant, is_on};
 use ringfleet_control::CoordinatorView;
@@ -112,7 +111,6 @@ impl<'a> From<&'a ClusterState> for Stored<'a> {
     fn from(state: &'a ClusterState) -> Self {
         let placement::Stored { last_node, last_set, members, gathering, sets, shards, migrations, shards_lost } =
             (&state.placement).into();
-        let security::Stored { last_session, sessions, credentials, audit, tenants } = (&state.security).into();
         Self {
             cluster: Cow::Borrowed(&state.cluster),
             lease_ms: state.lease_ms,
@@ -135,11 +133,11 @@ impl<'a> From<&'a ClusterState> for Stored<'a> {
             shards,
             migrations,
             shards_lost,
-            last_session,
-            sessions,
-            credentials,
-            audit,
-            tenants,
+            last_session: state.security.last_session(),
+            sessions: Cow::Borrowed(state.security.sessions()),
+            credentials: Cow::Borrowed(state.security.credentials()),
+            audit: Cow::Borrowed(state.security.audit()),
+            tenants: Cow::Borrowed(state.security.tenants()),
         }
     }
 }
@@ -147,7 +145,10 @@ impl<'a> From<&'a ClusterState> for Stored<'a> {
 impl From<Stored<'_>> for ClusterState {
     fn from(stored: Stored<'_>) -> Self {
         let Stored { last_node, last_set, members, gathering, sets, shards, migrations, shards_lost, .. } = stored;
-        let Stored { last_session, sessions, credentials, audit, tenants, .. } = stored;
+        let placement =
+            placement::Stored { last_node, last_set, members, gathering, sets, shards, migrations, shards_lost };
+        let (sessions, credentials) = (stored.sessions.into_owned(), stored.credentials.into_owned());
+        let (audit, tenants) = (stored.audit.into_owned(), stored.tenants.into_owned());
         Self {
             cluster: stored.cluster.into_owned(),
             lease_ms: stored.lease_ms,
@@ -157,23 +158,13 @@ impl From<Stored<'_>> for ClusterState {
             coordinators: stored.coordinators.into_owned(),
             changes: stored.changes.into_owned().at(stored.view_index),
             operations: stored.operations.into_owned(),
-            placement: placement::Stored {
-                last_node,
-                last_set,
-                members,
-                gathering,
-                sets,
-                shards,
-                migrations,
-                shards_lost,
-            }
-            .into(),
+            placement: placement.into(),
             groups: stored.groups.into_owned(),
             tables: stored.tables.into_owned(),
             packages: stored.packages.into_owned(),
             topics: stored.topics.into_owned(),
             upkeep: stored.upkeep.into_owned(),
-            security: security::Stored { last_session, sessions, credentials, audit, tenants }.into(),
+            security: Security::new(stored.last_session, sessions, credentials, audit, tenants),
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use super::ClusterState;
 use crate::outcome::Outcome;
-use crate::placement::Placement;
 use crate::rules::Rules;
 use crate::upkeep::{Context, Parts, Upkeep};
 use ringfleet_abi::Incarnation;
@@ -47,12 +46,8 @@ impl ClusterState {
     }
 
     fn finish_import(&mut self, index: u64, import: &Import) -> Result<(), Refusal> {
-        let reserved = self.security.tenants().reservations().clone();
         self.with_security(index, |security, cx| security.import(import, cx))?;
         self.upkeep.imported(index, import);
-        if *self.security.tenants().reservations() != reserved {
-            self.with_placement(index, Placement::reservations_changed);
-        }
         Ok(())
     }
 

@@ -14,8 +14,6 @@ mod status;
 mod stores;
 mod switch;
 
-pub(crate) use readers::declare;
-
 use crate::changes::Changes;
 use crate::groups::Groups;
 use crate::placement::Placement;

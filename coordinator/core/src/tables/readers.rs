@@ -2,32 +2,13 @@
 
 use super::{Table, Tables};
 use crate::placement::{Member, NodeTables, Placement, SetRecord, Sets, TableConstraints, TableLoad};
-use crate::rules::Rules;
 use ringfleet_abi::{Incarnation, SetId};
-use ringfleet_control::TypeReport;
-use ringfleet_control::tables::{TableReport, TableSchema, TypeTables};
+use ringfleet_control::tables::{TableReport, TableSchema};
 use ringfleet_control::tenants::{local_name, tenant_of};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Characters of a node's text that are kept.
 const REASON_CHARS_MAX: usize = 300;
-
-/// Records what a joining node declares, also for nodes with the same code that have joined before rules 3.
-pub(crate) fn declare(types: &[TypeReport], tables: &[TypeTables], rules: Rules, placement: &mut Placement) {
-    for mut ty in tables.iter().cloned() {
-        // Coordinators of earlier rules do not know these fields.
-        for table in ty.tables.iter_mut().filter(|_| rules < Rules::V4) {
-            (table.features, table.outputs) = (Vec::new(), None);
-        }
-        let code = types.iter().find(|report| report.name == ty.actor_type).map(|report| report.code_hash);
-        for (_, carried, node) in placement.node_tables_mut() {
-            let is_twin = carried.iter().any(|report| report.name == ty.actor_type && Some(report.code_hash) == code);
-            if is_twin && node.declared(&ty.actor_type).is_empty() {
-                node.declared.push(ty.clone());
-            }
-        }
-    }
-}
 
 /// Whether a build of the set's type reads the table. While no live node has the type, those that are gone count.
 pub(super) fn reads(placement: &Placement, set: &SetRecord, name: &str) -> bool {
@@ -141,8 +122,7 @@ impl Tables {
         let tables = self.constraints();
         let closed = |node: &NodeTables| sets.all().filter(|set| tables.missing(node, set).is_some()).count();
         let has_gained = closed(&merged) < closed(known);
-        let (_, _, node) = placement.node_tables_mut().find(|(other, ..)| *other == incarnation)?;
-        *node = merged;
+        *placement.node_tables_mut(incarnation)? = merged;
         self.garbage.retain(|(_, folder)| !report.collected.contains(folder));
         Some(has_gained)
     }

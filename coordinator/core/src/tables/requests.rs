@@ -4,16 +4,13 @@ use super::readers::{declared_tables, readers, table_schema};
 use super::{Context, Switch, Tables, Ticketed};
 use crate::changes::Part;
 use crate::names::{list, list_beside};
+use crate::outcome::{bad, refuse};
 use crate::placement::Placement;
 use crate::validate;
 use ringfleet_control::tables::{SwitchPhase, TABLE_BYTES_MAX, TABLES_MAX, TableVerb, TableVersion};
 use ringfleet_control::tenants::local_name;
 use ringfleet_control::{Refusal, RefusalCode};
 use std::collections::BTreeSet;
-
-fn refuse<T>(message: String) -> Result<T, Refusal> {
-    Err(Refusal::new(RefusalCode::BadRequest, message))
-}
 
 impl Tables {
     pub(crate) fn requested(&mut self, verb: &TableVerb, cx: &mut Context<'_>) -> Result<(), Refusal> {
@@ -30,37 +27,35 @@ impl Tables {
         if declared_tables(placement, ringfleet_control::tenants::tenant_of(name))
             .any(|(_, schema)| schema.name == local_name(name))
         {
-            return refuse(format!("table `{name}` has no version yet"));
+            return bad(format!("table `{name}` has no version yet"));
         }
         let known = list_beside(name, self.names());
         let name: String = name.escape_debug().take(100).collect();
-        refuse(format!("there is no table `{name}`; known tables: {known}"))
+        bad(format!("there is no table `{name}`; known tables: {known}"))
     }
 
     fn begin_upload(&mut self, name: &str, version: &TableVersion, cx: &mut Context<'_>) -> Result<(), Refusal> {
-        version.check().or_else(|problem| refuse(problem.to_owned()))?;
+        version.check().or_else(|problem| bad(problem.to_owned()))?;
         let Some(schema) = table_schema(cx.placement, name) else {
             let name: String = name.escape_debug().take(100).collect();
-            return refuse(format!("no actor type of a live node reads a table `{name}`"));
+            return bad(format!("no actor type of a live node reads a table `{name}`"));
         };
         if schema.layout_hash != version.layout_hash {
-            return refuse(format!("the data has another type than table `{name}`, which holds {}", schema.shape));
+            return bad(format!("the data has another type than table `{name}`, which holds {}", schema.shape));
         }
         let (bytes, row_bytes) = (version.bytes, schema.row_bytes());
         if !bytes.is_multiple_of(row_bytes) {
-            return refuse(format!(
-                "{bytes} bytes are not a whole number of the {row_bytes}-byte rows of table `{name}`"
-            ));
+            return bad(format!("{bytes} bytes are not a whole number of the {row_bytes}-byte rows of table `{name}`"));
         }
         if bytes > TABLE_BYTES_MAX {
             let message = format!("{bytes} bytes are too many for a table; the limit is {} GiB", TABLE_BYTES_MAX >> 30);
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+            return refuse(RefusalCode::LimitExceeded, message);
         }
         validate::full_name("table name", name)?;
         cx.tenants.check_table_quota(name, bytes, cx.placement, &self.sizes())?;
         if self.by_name.len() >= TABLES_MAX && !self.by_name.contains_key(name) {
             let message = format!("the cluster has reached its limit of {TABLES_MAX} tables; delete one first");
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+            return refuse(RefusalCode::LimitExceeded, message);
         }
         let abandoned = self.by_name.entry(name.to_owned()).or_default().upload.replace((cx.index, version.clone()));
         self.discard(abandoned.map(|(_, version)| version));
@@ -71,7 +66,7 @@ impl Tables {
         validate::name("store identity", store)?;
         let Some(table) = self.by_name.get_mut(name) else { return self.no_table(name, cx.placement) };
         let Some((_, mut version)) = table.upload.take_if(|(number, _)| *number == upload) else {
-            return refuse(format!("another upload of table `{name}` has begun since this one"));
+            return bad(format!("another upload of table `{name}` has begun since this one"));
         };
         version.store = store.to_owned();
         // The same bytes again keep their number and only move, which repairs a version whose objects are lost.
@@ -109,7 +104,7 @@ impl Tables {
             let what = wanted.map_or(format!("version before {current}"), |wanted| format!("version {wanted}"));
             let retained: Vec<String> = numbers().map(|number| number.to_string()).collect();
             let retained = if retained.is_empty() { "none".to_owned() } else { retained.join(", ") };
-            return refuse(format!("table `{name}` has no {what}; retained versions: {retained}"));
+            return bad(format!("table `{name}` has no {what}; retained versions: {retained}"));
         };
         self.begin_switch(name, number, false, cx);
         Ok(())
@@ -139,10 +134,10 @@ impl Tables {
         let Some(table) = self.by_name.get(name) else { return self.no_table(name, cx.placement) };
         let readers: BTreeSet<&str> = readers(cx.placement, name).map(|set| set.name()).collect();
         if !readers.is_empty() && !table.versions.is_empty() {
-            return refuse(format!("table `{name}` is read by {}; delete those sets first", list(readers)));
+            return bad(format!("table `{name}` is read by {}; delete those sets first", list(readers)));
         }
         if let Some((group, _)) = cx.groups.pins(name).next() {
-            return refuse(format!(
+            return bad(format!(
                 "retained checkpoints of group `{group}` pin table `{name}`; wait until they have expired"
             ));
         }

@@ -3,7 +3,7 @@
 use super::{Context, Subscriber, Topic, Topics};
 use crate::changes::Part;
 use crate::names::{list, list_beside};
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, bad, refuse};
 use crate::rules::Rules;
 use crate::validate;
 use ringfleet_abi::hash::fnv1a32;
@@ -22,10 +22,6 @@ const TIMELINES_MAX: usize = 16;
 const RETENTION_MS_MIN: u64 = 1_000;
 const RETENTION_BYTES_MIN: u64 = 1 << 10;
 
-fn refuse<T>(code: RefusalCode, message: String) -> Result<T, Refusal> {
-    Err(Refusal::new(code, message))
-}
-
 fn shown(name: &str) -> String {
     name.escape_debug().take(200).collect()
 }
@@ -43,7 +39,7 @@ fn check_spec(spec: &TopicSpec) -> Result<(), Refusal> {
         return refuse(RefusalCode::BadName, format!("topic name `{}` must be {rule}", shown(&spec.name)));
     }
     if spec.retention_ms < RETENTION_MS_MIN || spec.retention_bytes < RETENTION_BYTES_MIN {
-        return refuse(RefusalCode::BadRequest, "spec.retention must be at least 1s and 1KiB".to_owned());
+        return bad("spec.retention must be at least 1s and 1KiB");
     }
     validate::name_in(tenant, "spec.group", &spec.group)
 }
@@ -67,7 +63,7 @@ impl Topic {
             return Ok(());
         }
         let (name, end) = (&self.spec.name, self.log.end);
-        refuse(RefusalCode::BadRequest, format!("offset {offset} is beyond the end of topic `{name}`, which is {end}"))
+        bad(format!("offset {offset} is beyond the end of topic `{name}`, which is {end}"))
     }
 
     fn open(&mut self, index: u64, name: &str, offset: u64) -> Result<(), Refusal> {
@@ -111,7 +107,7 @@ impl Topics {
                 let is_orphan = self.orphans.contains(name, subscriber);
                 let topic = self.topic_mut(name)?;
                 if topic.id != *id {
-                    return refuse(RefusalCode::BadRequest, format!("topic `{name}` has been replaced meanwhile"));
+                    return bad(format!("topic `{name}` has been replaced meanwhile"));
                 }
                 let first_new = topic.restored_from.last().map_or(0, |(_, end)| *end);
                 topic.open(index, subscriber, if is_orphan { first_new.min(*offset) } else { *offset })?;
@@ -129,8 +125,7 @@ impl Topics {
                 let subscribers = &mut self.topic_mut(name)?.subscribers;
                 if subscribers.remove(subscriber).is_none() && !is_orphan {
                     let known = list(subscribers.keys().map(String::as_str).collect());
-                    let message = format!("topic `{name}` has no subscriber `{}`; it has: {known}", shown(subscriber));
-                    return refuse(RefusalCode::BadRequest, message);
+                    return bad(format!("topic `{name}` has no subscriber `{}`; it has: {known}", shown(subscriber)));
                 }
                 self.orphans.remove(name, subscriber);
             }
@@ -167,8 +162,7 @@ impl Topics {
         };
         if topic.spec.group != spec.group {
             let (name, group) = (&spec.name, &topic.spec.group);
-            let message = format!("topic `{name}` belongs to group `{group}`, and spec.group cannot change");
-            return refuse(RefusalCode::BadRequest, message);
+            return bad(format!("topic `{name}` belongs to group `{group}`, and spec.group cannot change"));
         }
         let before = std::mem::replace(&mut topic.spec, spec.clone());
         Ok(if before == *spec { SetChange::Unchanged } else { SetChange::Changed })
@@ -223,7 +217,7 @@ impl Topics {
         let name = &spec.name;
         let is_here = |home: &Home| (&home.store, &home.prefix) == (&request.store, &request.checkpoint.prefix);
         if !stored.log.home.as_ref().is_some_and(is_here) || stored.subscribers.len() > SUBSCRIBERS_MAX {
-            return refuse(RefusalCode::BadRequest, format!("topic `{name}` is not one of this checkpoint"));
+            return bad(format!("topic `{name}` is not one of this checkpoint"));
         }
         let mut subscribers = BTreeMap::new();
         for info in &stored.subscribers {

@@ -5,17 +5,14 @@
 //! ```
 
 use super::{Audit, Chain};
+use crate::outcome::bad;
+use ringfleet_control::Refusal;
 use ringfleet_control::audit::{AuditEvent, AuditLog, AuditPage, ENTRIES_KEPT, Link};
 use ringfleet_control::backup::{BackupLog, Import, PAGE_ENTRIES, RESUME_ACTION};
-use ringfleet_control::{Refusal, RefusalCode};
 
 /// A cluster whose log is older, or has more changes, has a history of its own, which an import must not number anew.
 const OWN_AGE_MS_MAX: u64 = 24 * 3_600_000;
 const OWN_CHANGES_MAX: usize = 1024;
-
-fn bad<T>(message: &str) -> Result<T, Refusal> {
-    Err(Refusal::new(RefusalCode::BadRequest, message))
-}
 
 impl Chain {
     /// The entries up to `last` that share its page.

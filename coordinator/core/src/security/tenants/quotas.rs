@@ -5,6 +5,7 @@
 
 use super::Tenants;
 use crate::names::list;
+use crate::outcome::{bad, refuse};
 use crate::placement::{Members, Placement, SetRecord, Sets};
 use ringfleet_control::credentials::Holder;
 use ringfleet_control::tenants::{Quota, Reserved, tenant_of};
@@ -50,7 +51,7 @@ fn check_growth(whose: &str, quota: Quota, before: Reserved, after: Reserved) ->
         if let Some(limit) = limit.filter(|limit| wanted > *limit && wanted > used) {
             let resource = resource.replace("memory_bytes", "bytes of memory");
             let message = format!("{whose} has a quota of {limit} {resource}; it has {used}, and would have {wanted}");
-            return Err(Refusal::new(RefusalCode::LimitExceeded, message));
+            return refuse(RefusalCode::LimitExceeded, message);
         }
     }
     Ok(())
@@ -97,8 +98,7 @@ pub(super) fn check_bounded<'a>(quota: Quota, sets: impl Iterator<Item = &'a Set
     if unbounded.is_empty() || !counts_actors(quota) {
         return Ok(());
     }
-    let message = format!("a quota on actors or memory needs spec.max_actors in these sets: {}", list(unbounded));
-    Err(Refusal::new(RefusalCode::BadRequest, message))
+    bad(format!("a quota on actors or memory needs spec.max_actors in these sets: {}", list(unbounded)))
 }
 
 /// Whether a set fits beside `sets` and `rest`. It takes the place of the set of its name.
@@ -109,8 +109,7 @@ fn check_room<'a>(
     members: &Members,
 ) -> Result<(), Refusal> {
     if counts_actors(quota) && actors_max(definition).is_none() {
-        let message = format!("{whose} has a quota on actors or memory, so hashed keys need spec.max_actors");
-        return Err(Refusal::new(RefusalCode::BadRequest, message));
+        return bad(format!("{whose} has a quota on actors or memory, so hashed keys need spec.max_actors"));
     }
     if growth == Growth::Any {
         return Ok(());

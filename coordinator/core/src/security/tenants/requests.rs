@@ -3,6 +3,7 @@
 use super::Tenants;
 use super::quotas::check_bounded;
 use crate::names::list;
+use crate::outcome::{bad, refuse};
 use crate::placement::{SetRecord, Sets};
 use crate::security::credentials::{check_holder, check_rate};
 use crate::security::{Context, Credentials};
@@ -17,10 +18,6 @@ use std::collections::BTreeSet;
 
 /// Tenants in the life of a cluster. A node numbers all that it meets, in 16 bits.
 const CREATED_MAX: u16 = 60_000;
-
-fn bad<T>(message: String) -> Result<T, Refusal> {
-    Err(Refusal::new(RefusalCode::BadRequest, message))
-}
 
 fn full<T>(limit: usize, what: &str) -> Result<T, Refusal> {
     Err(Refusal::new(RefusalCode::LimitExceeded, format!("the limit of {limit} {what} is reached")))
@@ -67,8 +64,7 @@ impl Tenants {
             }
             if !self.nodes.contains_key(node) && cx.placement.members().all().all(|member| member.name != *node) {
                 let known = list(cx.placement.members().all().map(|member| member.name.as_str()).collect());
-                let message = format!("there is no node `{node}`; known nodes: {known}");
-                return Err(Refusal::new(RefusalCode::UnknownNode, message));
+                return refuse(RefusalCode::UnknownNode, format!("there is no node `{node}`; known nodes: {known}"));
             }
         }
         let is_new = self.check_exists(name).is_err();
