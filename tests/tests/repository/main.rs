@@ -9,7 +9,7 @@ mod full_tier;
 mod gpu_switches;
 mod metrics;
 mod mutants;
-mod node_parts;
+mod parts;
 mod python_api;
 mod repeatable;
 mod stability;

@@ -1,10 +1,12 @@
-//! The parts of the node's state machine, which are the top-level modules of `node/core`, import each other without a cycle.
+//! The parts of the state machines, which are the top-level modules of `node/core` and of `coordinator/core`, import each other without
+//! a cycle, in the order of the table in the crate's `lib.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::text::{Source, Token, files};
 
-const FOLDER: &str = "node/core/src/";
+const NODE: &str = "node/core/src/";
+const COORDINATOR: &str = "coordinator/core/src/";
 
 /// The names that each part imports from the crate's root.
 type Imports = BTreeMap<String, BTreeSet<String>>;
@@ -33,10 +35,10 @@ fn names_from_root(tokens: &[Token], depth: usize) -> Vec<&str> {
     (0..end).filter_map(after_root).flat_map(first_segments).collect()
 }
 
-fn imports_of(sources: &[Source]) -> Imports {
+fn imports_of(folder: &str, sources: &[Source]) -> Imports {
     let mut imports = Imports::new();
     for source in sources.iter().filter(|source| !source.is_test() && !source.path.ends_with("/tests.rs")) {
-        let Some(path) = source.path.strip_prefix(FOLDER).filter(|path| *path != "lib.rs") else { continue };
+        let Some(path) = source.path.strip_prefix(folder).filter(|path| *path != "lib.rs") else { continue };
         let modules: Vec<&str> = path.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
         let tokens = source.tokens();
         let others = names_from_root(&tokens, modules.len()).into_iter().filter(|name| *name != modules[0]);
@@ -64,22 +66,58 @@ fn violations(mut imports: Imports) -> Vec<String> {
     found
 }
 
+/// The row of each part that the table in a crate's documentation names.
+fn rows_of(documentation: &str) -> BTreeMap<&str, usize> {
+    let cells = documentation.lines().filter_map(|line| line.strip_prefix("//! |")?.split('|').next());
+    cells.enumerate().flat_map(|(row, cell)| cell.split('`').skip(1).step_by(2).map(move |part| (part, row))).collect()
+}
+
+/// Each import of a part that stands in a later row.
+fn against_the_table(imports: &Imports, rows: &BTreeMap<&str, usize>) -> Vec<String> {
+    let is_later = |from: &str, to: &str| rows.get(from).zip(rows.get(to)).is_some_and(|(from, to)| from < to);
+    let edges = imports.iter().flat_map(|(from, all)| all.iter().map(move |to| (from, to)));
+    edges.filter(|(from, to)| is_later(from, to)).map(|(from, to)| format!("{from} imports the later {to}")).collect()
+}
+
+/// Checks a crate whose module `top` dispatches to `parts`, and returns the modules that its table leaves out.
+fn check_layers(folder: &str, top: &str, parts: &[&str]) -> Vec<String> {
+    let sources = files(".rs");
+    let imports = imports_of(folder, &sources);
+    let root = sources.iter().find(|source| source.path == format!("{folder}lib.rs")).expect("the crate has a root");
+    let rows = rows_of(&root.text);
+    // `top` has the state machine's type. It imports these parts, so a part that added methods to that type would close a cycle.
+    for part in parts {
+        assert!(imports[top].contains(*part) && rows.contains_key(part), "{top} dispatches to {part}, which has a row");
+    }
+    let found = [against_the_table(&imports, &rows), violations(imports.clone())].concat();
+    assert!(found.is_empty(), "in {folder}:\n  {}", found.join("\n  "));
+    imports.into_keys().filter(|part| !rows.contains_key(part.as_str())).collect()
+}
+
 #[test]
 fn the_parts_of_a_node_import_each_other_without_a_cycle() {
-    let imports = imports_of(&files(".rs"));
-    // `node` has `NodeProto`. It imports these parts, so a part that added methods to it would close a cycle.
-    for part in ["admission", "residence", "migration", "durability", "topics", "flow"] {
-        assert!(imports["node"].contains(part), "the node dispatches to {part}");
-    }
-    let found = violations(imports);
-    assert!(found.is_empty(), "in {FOLDER}:\n  {}", found.join("\n  "));
+    check_layers(NODE, "node", &["admission", "residence", "migration", "durability", "topics", "flow"]);
+}
+
+#[test]
+fn the_parts_of_the_cluster_state_import_each_other_without_a_cycle() {
+    let parts = ["placement", "security", "groups", "tables", "topics", "packages", "upkeep"];
+    assert_eq!(check_layers(COORDINATOR, "state", &parts), [""; 0], "the table lacks these parts");
+}
+
+#[test]
+fn an_import_against_the_table_is_found() {
+    let files = [("a.rs", "use crate::{b, c};"), ("b.rs", ""), ("c.rs", "use crate::b::B;")];
+    let imports = imports_of(NODE, &files.map(|(path, text)| Source::fabricated(&format!("{NODE}{path}"), text)));
+    let rows = rows_of("//! | `a`, [`b`] | Not `c` |\n//! | `c` | The rest |");
+    assert_eq!(against_the_table(&imports, &rows), ["a imports the later c"]);
 }
 
 #[test]
 fn a_cycle_is_found_however_its_import_is_written() {
     let violations_with = |path: &str, text: &str| {
         let files = [("a/mod.rs", "use crate::b::B;"), ("b.rs", ""), ("c.rs", "use crate::a::A;"), (path, text)];
-        violations(imports_of(&files.map(|(path, text)| Source::fabricated(&format!("{FOLDER}{path}"), text))))
+        violations(imports_of(NODE, &files.map(|(path, text)| Source::fabricated(&format!("{NODE}{path}"), text))))
     };
     for (path, text) in [
         ("b.rs", "use crate::a::A;"),
