@@ -12,8 +12,7 @@ from ..._errors import CompileError
 from ..._layouts.sources import Source
 from ..._layouts.types import BOOL, U8, U16, Layout, Options
 from . import joins
-from .catchers import Catcher, Caught, Raised
-from .frames import Frame, Node, Position, refusal
+from .frames import Catcher, Caught, Frame, Node, Position, Raised, refusal
 from .ir import Block, Fault, Local, Operand, PathEnded, Stmt, arith, const, place_of
 from .table import Library
 from .values import DEAD, NONE, UNBOUND, Bool, Unusable, Value, boolean, integer

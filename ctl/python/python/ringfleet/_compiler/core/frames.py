@@ -1,17 +1,18 @@
-"""The stack of inlined calls, and compile errors that show that stack as a traceback."""
+"""The stacks of inlined calls and of `try` statements, and compile errors that show the calls as a traceback."""
 
 from __future__ import annotations
 
 import ast
 import builtins
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from types import FunctionType
 from typing import TYPE_CHECKING
 
 from ..._errors import CompileError
 from ..._layouts.sources import Source
-from .values import Value
+from .ir import Fault
+from .values import Int, Value
 
 if TYPE_CHECKING:
     from .flow import Label
@@ -90,3 +91,33 @@ class Frame:
             return cell.cell_contents
         except ValueError:
             raise LookupError(name) from None
+
+
+@dataclass(frozen=True)
+class Raised:
+    """An error of the class `error`. If nothing catches it, it is this fault, or else `user:0`, at this site."""
+
+    error: type[BaseException]
+    fault: Fault | None
+    site: tuple[Source, int]
+
+
+@dataclass
+class Catcher:
+    """An enclosing `try`. An error of these classes jumps to `label`, with its number in `raised` as the result.
+
+    `depth` counts the frames around it.
+    """
+
+    classes: tuple[type[BaseException], ...]
+    label: Label
+    depth: int
+    raised: dict[Raised, int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, eq=False)
+class Caught:
+    """The exception of an `except` clause: one of `candidates`, as `number` says at run time."""
+
+    number: Int
+    candidates: dict[Raised, int]

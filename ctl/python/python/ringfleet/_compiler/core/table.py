@@ -10,6 +10,7 @@ import ast
 import inspect
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from types import BuiltinFunctionType, FunctionType
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from ..._layouts.types import Layout
@@ -139,6 +140,11 @@ class Library:
             if answer := ask(row):
                 return answer
         return None
+
+
+def among(functions: Mapping[Any, Implementation]) -> Callable[[object], Implementation | None]:
+    """Returns a row's `function` for these classes and functions. Other objects may not be hashable."""
+    return lambda it: functions.get(it) if isinstance(it, type | FunctionType | BuiltinFunctionType) else None
 
 
 def inlined_call(function: Callable[..., Any]) -> Implementation:

@@ -11,7 +11,6 @@ import operator
 import statistics
 from collections.abc import Callable
 from dataclasses import replace
-from types import BuiltinFunctionType, FunctionType
 from typing import Any, cast
 
 from ..._layouts.types import F64, I64, I128
@@ -19,7 +18,7 @@ from ..core import integers, numbers, operators, sequences
 from ..core.flow import Flow
 from ..core.ir import arith
 from ..core.optionals import unwrap
-from ..core.table import Implementation, LibraryType, inlined_call
+from ..core.table import LibraryType, among, inlined_call
 from ..core.values import NONE, Bool, Float, Int, Items, Value, boolean, kind_name, numpy_type, plain, with_numpy
 from ..prelude import algorithms as inlined
 from ..prelude import descriptive
@@ -107,11 +106,7 @@ _FUNCTIONS: dict[Any, Callable[..., Value]] = {
 }
 
 
-def _find(it: object) -> Implementation | None:
-    return _FUNCTIONS.get(it) if isinstance(it, type | FunctionType | BuiltinFunctionType) else None
-
-
-MODULES = LibraryType(function=_find, functions_iterate=True)
+MODULES = LibraryType(function=among(_FUNCTIONS), functions_iterate=True)
 
 
 def names(module: str) -> list[str]:

@@ -15,8 +15,8 @@ from typing import NoReturn
 
 from .. import prelude
 from ..core import comparisons, integers, numbers
-from ..core.catchers import Catcher, Caught, Raised
 from ..core.flow import Flow, Label
+from ..core.frames import Catcher, Caught, Raised
 from ..core.values import FALSE, NONE, UNBOUND, Items, Static, Value, integer, kind_name
 from . import expressions, output, statements
 

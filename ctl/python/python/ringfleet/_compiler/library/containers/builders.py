@@ -13,7 +13,6 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from types import BuiltinFunctionType, FunctionType
 from typing import Any, TypeAlias, TypeGuard, cast
 
 from ...._layouts.checks import checked, zero
@@ -51,6 +50,7 @@ from ...core.frames import Consumer
 from ...core.integers import ONE
 from ...core.ir import Const, Local, Operand, zeroes
 from ...core.optionals import unwrap
+from ...core.table import among
 from ...core.values import (
     NONE,
     Float,
@@ -465,4 +465,4 @@ def find(it: object) -> Callable[..., Value] | None:
     """Returns the function that compiles a call of this class or function, or None. Each takes iterators."""
     if type(it) is operator.itemgetter:
         return functools.partial(_get_items, it)
-    return _FUNCTIONS.get(it) if isinstance(it, type | FunctionType | BuiltinFunctionType) else None
+    return among(_FUNCTIONS)(it)

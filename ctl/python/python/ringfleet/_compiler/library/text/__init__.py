@@ -8,11 +8,10 @@ from ...._layouts.types import CAPACITY_MAX, TextType
 from ...core import integers, numbers, places
 from ...core.flow import Flow
 from ...core.integers import ZERO
-from ...core.table import LibraryType, inlined_call
+from ...core.table import LibraryType, among, inlined_call
 from ...core.values import Lazy, Text, Value
 from . import formats, prelude_strings, strings
 
-_FUNCTIONS = {**strings.FUNCTIONS, id(str): formats.to_text}
 _METHODS = {
     **strings.METHODS,
     "format": lambda flow, *arguments, **keywords: formats.filled(flow, *arguments, **keywords),
@@ -36,7 +35,7 @@ TEXT = LibraryType(
     contains=strings.contains,
     subscript=strings.subscript,
     as_sequence=strings.characters,
-    function=lambda it: _FUNCTIONS.get(id(it)),
+    function=among({**strings.FUNCTIONS, str: formats.to_text}),
     binary=_binary,
     equal=lambda flow, a, b: strings.compare(flow, "Eq", a, b),
     ordered=strings.compare,

@@ -253,17 +253,16 @@ METHODS = {
     "startswith": _affix("StartsWith"),
 }
 
-# By the `id` of the builtin or intrinsic.
-FUNCTIONS: dict[int, Callable[..., Value]] = {
-    id(ord): lambda flow, text, /: flow.inline(inlined.code, [as_text(flow, unwrap(flow, text, TypeError))]),
-    id(prelude.byte_at): text_byte,
-    id(prelude.byte_count): text_bytes,
-    id(inlined.buffer): _buffer,
-    id(inlined.element): character,
-    id(inlined.mapped): _mapped,
-    id(inlined.parts_list): _parts_list,
-    id(inlined.push): _push,
-    id(inlined.substring): _substring,
+FUNCTIONS: dict[Any, Callable[..., Value]] = {
+    ord: lambda flow, text, /: flow.inline(inlined.code, [as_text(flow, unwrap(flow, text, TypeError))]),
+    prelude.byte_at: text_byte,
+    prelude.byte_count: text_bytes,
+    inlined.buffer: _buffer,
+    inlined.element: character,
+    inlined.mapped: _mapped,
+    inlined.parts_list: _parts_list,
+    inlined.push: _push,
+    inlined.substring: _substring,
 }
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime
 
 from ...._layouts.composites import DATETIME
-from ...core.table import LibraryType
+from ...core.table import LibraryType, among
 from ...core.values import Value
 from . import datetimes
 from .datetimes import Time
@@ -25,7 +25,7 @@ TIMES = LibraryType(
     formatted=datetimes.formatted,
     classes=lambda time: [getattr(datetime, time.kind)],
     lift=datetimes.lift,
-    function=datetimes.find,
+    function=among(datetimes.FUNCTIONS),
     binary=datetimes.binary,
     binary_advice=_binary_advice,
     equal=datetimes.equal,

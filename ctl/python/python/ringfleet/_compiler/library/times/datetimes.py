@@ -7,7 +7,6 @@ import re
 from collections.abc import Callable
 from datetime import date, datetime, timedelta, timezone
 from datetime import time as time_of_day
-from types import BuiltinFunctionType, FunctionType
 from typing import Any, NoReturn, cast
 
 from ...._layouts.composites import SECOND, TIMES, TimeType
@@ -293,7 +292,7 @@ def _narrowed(flow: Flow, number: Value, lo: Int, hi: Int) -> Value:
     return Int(found.op, found.lo, found.hi)
 
 
-_FUNCTIONS: dict[Any, Callable[..., Value]] = {
+FUNCTIONS: dict[Any, Callable[..., Value]] = {
     date: _inlined(inlined.date),
     date.fromisoformat: lambda flow, it, /: flow.inline(inlined.parsed_date, [strings.as_text(flow, it)]),
     date.fromordinal: _inlined(inlined.fromordinal),
@@ -322,8 +321,3 @@ _FUNCTIONS: dict[Any, Callable[..., Value]] = {
     inlined.parts: _parts,
     inlined.whole: lambda flow, number: numbers.as_index(flow, number),
 }
-
-
-def find(it: object) -> Callable[..., Value] | None:
-    """Returns the function that compiles a call of this class, class method or intrinsic, or None."""
-    return _FUNCTIONS.get(it) if isinstance(it, type | FunctionType | BuiltinFunctionType) else None
