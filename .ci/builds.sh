@@ -33,6 +33,17 @@ programs() {
     workspace build --bins --test blackbox "$@"
 }
 
+# Lets `python` import the package of this checkout, with the native module of the workspace's build, so that no wheel is compiled.
+python_package() {
+    local folder="$target/python-package"
+    python_test_tools
+    rm -rf "$folder"
+    mkdir "$folder"
+    cp -R ctl/python/python/ringfleet "$folder"
+    ln -sf "$target/debug/libringfleet_python.so" "$folder/ringfleet/_native.abi3.so"
+    export PYTHONPATH="$folder" PYTHONPYCACHEPREFIX="$target/python-cache" RINGFLEET_BINARY="$target/debug/ringfleet-under-test"
+}
+
 # release_files FOLDER: builds the archive and the wheel. Another call of maturin in the dev profile reuses the wheel's build.
 release_files() {
     kafka_build_tools

@@ -35,6 +35,16 @@ fast_tests() {
     return 1
 }
 
+# Tests the Python package on the workspace's build: the compiler against CPython, what the releases stored, and one job of features.
+python_tests() (
+    python_package
+    cd ctl/python/tests || return
+    local pytest=(python -m pytest -p no:cacheprovider --quiet --numprocesses auto --maxprocesses 8)
+    RINGFLEET_PROGRAMS=600 "${pytest[@]}" --noconftest -k "not a_cluster" \
+        test_{arrays,caught,containers,everyday,handler_keys,layers,library_code,mutants,none,refusals,semantics,standard,text_and_times}.py
+    "${pytest[@]}" --dist loadfile test_released.py test_features_live.py::test_a_warmed_deployment_serves_and_logs_the_training_set
+)
+
 fast_tier() {
     step "rustfmt" cargo fmt --all --check
     step "shellcheck" scripts
@@ -42,4 +52,5 @@ fast_tier() {
     step "tsc, eslint, bundle" console_lint
     step "clippy, build" with_clippy cargo build --workspace --lib --bins --examples --tests --bench '*'
     step "tests" fast_tests
+    step "Python tests" python_tests
 }

@@ -30,14 +30,16 @@ inputs_of() {
     local rust=("${cargo[@]}" kernels node coordinator ctl tests ':!tests/peers' ':!tests/device/results' ':!tests/sim/results')
     local native=("${rust[@]}" ':!ctl/python' ':!ctl/console')
     # The simulator has CPU devices only, and starts no process.
-    local simulated=("${native[@]}" ':!kernels/device' ':!node/gpu/tests' ':!ctl/apps' ':!ctl/bench' ':!tests/tests' ':!tests/src')
+    local not_simulated=(':!kernels/device' ':!node/gpu/tests' ':!ctl/apps' ':!ctl/bench' ':!tests/tests' ':!tests/src')
+    local simulated=("${native[@]}" "${not_simulated[@]}")
     case "$1" in
     workflows) inputs=(.github) ;;
     macros) inputs=("${cargo[@]}" kernels) ;;
     programs) inputs=("${cargo[@]}" kernels node tests/programs docs/develop) ;;
     archs) inputs=("${native[@]}" docs/develop) ;;
     specs) inputs=("${simulated[@]}" specs) ;;
-    seeds | mutants) inputs=("${simulated[@]}") ;;
+    seeds) inputs=("${simulated[@]}") ;;
+    mutants) inputs=("${rust[@]}" ':!ctl/console' "${not_simulated[@]}") ;;
     emulator | fuzz | migration | durability | soak | faults | oracles) inputs=("${native[@]}") ;;
     load) inputs=("${native[@]}" docs/samples) ;;
     console) inputs=("${rust[@]}" ':!ctl/python') ;;
@@ -110,6 +112,9 @@ full_seeds() {
 full_mutants() {
     ignored mutants "$cores" simulator
     simulator test --test code_mutants -- --test-threads "$cores"
+    programs --lib
+    python_package
+    python ctl/python/tests/mutants.py
 }
 
 full_load() {

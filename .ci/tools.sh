@@ -101,6 +101,15 @@ python_tools() {
     export PATH="$folder/bin:$PATH"
 }
 
+# Puts another one on the PATH, for the Python tests of the fast tier. The type checker must not see these packages.
+python_test_tools() {
+    local folder="$target/python-tests"
+    python3 -c 'import ensurepip' 2>/dev/null || packages python3-venv
+    [[ -x "$folder/bin/pip" ]] || python3 -m venv "$folder"
+    "$folder/bin/pip" install --quiet --disable-pip-version-check --no-compile -r ctl/python/tests/requirements-fast.txt
+    export PATH="$folder/bin:$PATH"
+}
+
 # conda_program PROGRAM PACKAGE: puts a program on the PATH, from conda-forge if it is not there yet.
 conda_program() {
     local folder="$target/conda-$2"
