@@ -19,7 +19,7 @@ PACKAGE = HERE.parents[1] / "ctl" / "python" / "python"
 # Special methods that Python's syntax or other libraries call.
 PROTOCOLS = (
     *("aenter", "aexit", "aiter", "anext", "arrow_c_stream", "call", "class_getitem"),
-    *("enter", "exit", "getitem", "iter", "len", "next"),
+    *("contains", "delitem", "enter", "exit", "getitem", "iter", "len", "next", "setitem"),
 )
 
 Entry = dict[str, Any]

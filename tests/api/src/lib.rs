@@ -17,6 +17,10 @@ mod release_5e14d803;
 #[allow(unused, deprecated, unsafe_code, type_alias_bounds, clippy::all, reason = "generated code that is never called")]
 mod release_3a53b0fc;
 
+#[rustfmt::skip]
+#[allow(unused, deprecated, unsafe_code, type_alias_bounds, clippy::all, reason = "generated code that is never called")]
+mod release_0e6b4bd0;
+
 /// Stands for a value of any type.
 #[allow(dead_code, reason = "only dead code calls it")]
 const fn any<T>() -> T {

@@ -13,6 +13,7 @@ mod released {
     use ringfleet as ringfleet_sdk;
 
     include!("../../api/src/release_3a53b0fc/sdk_1.rs");
+    include!("../../api/src/release_0e6b4bd0/sdk_1.rs");
 }
 
 #[message]

@@ -28,6 +28,7 @@ fn contrast_each_kind_of_break_is_named_and_an_addition_is_not() {
     let changes = [
         ("__all__.remove('Gap')", "ringfleet.Gap of release 5e14d803 was removed"),
         ("del Sliding.__mro__[1].covers", "Tumbling.covers of release 3a53b0fc was removed"),
+        ("del Features.__setitem__", "Features.__setitem__ of release 0e6b4bd0 was removed"),
         ("del Connection.flush", "Connection.flush of release 5e14d803 was removed"),
         ("BusyError.__bases__ = (Error,)", "no longer derives from RefusedError"),
         ("aio.Connection.close = Connection.close", "changed from coroutine to function"),
