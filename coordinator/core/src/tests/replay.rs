@@ -1,7 +1,7 @@
 //! A log means the same in every release (C1): long random histories lead to the recorded snapshots and replies.
-//! They include what the leader proposes. Those that reach rules 4 have digests of their own.
+//! They include what the leader proposes. Those that reach rules 4 or 5 have digests of their own.
 //!
-//! The seeds are fixed, because the digests were recorded for them. Rules 1 to 4 are released: `docs/internals/formats.md` says which
+//! The seeds are fixed, because the digests were recorded for them. Rules 1 to 5 are released: `docs/internals/formats.md` says which
 //! changes may give other digests, and [`released`] holds the logs that none may give another meaning.
 
 mod history;
@@ -23,12 +23,13 @@ use std::collections::BTreeSet;
 /// A line for each history: its seed, and the digests of its snapshots and of its replies.
 const RECORDED: &str = include_str!("replay/digests.txt");
 const RECORDED_RULES_4: &str = include_str!("replay/digests-4.txt");
+const RECORDED_RULES_5: &str = include_str!("replay/digests-5.txt");
 const RECORDS: u64 = 1500;
 /// Histories of the fast tier.
 const FAST: usize = 3;
 const RECORDS_PER_SNAPSHOT: u64 = 25;
-/// The kinds of command that release 3a53b0fc can decode.
-const KINDS_OF_RULES_4: usize = 77;
+/// How many kinds of command the releases 3a53b0fc and 0e6b4bd0 can decode.
+const RELEASED_KINDS: [(Rules, usize); 2] = [(Rules::V4, 77), (Rules::V5, 82)];
 
 #[derive(Default)]
 struct Digest(u64);
@@ -51,8 +52,8 @@ struct Replica {
     replies: Digest,
     /// The kinds of command that were accepted, and the situations that arose.
     seen: BTreeSet<&'static str>,
-    /// The kinds of command that a leader would write into a log under rules 4.
-    kinds_of_rules_4: BTreeSet<&'static str>,
+    /// The kinds of command that a leader would write into a log under each version in [`RELEASED_KINDS`].
+    released_kinds: BTreeSet<(Rules, &'static str)>,
     /// A record that is lost on its way to the state.
     skipped: Option<u64>,
     index: u64,
@@ -71,8 +72,8 @@ impl Replica {
         if !matches!(outcome, Outcome::Refused(_)) {
             self.seen.insert(kinds::of_command(&command.body));
         }
-        if command.body.exists_under(Rules::V4) {
-            self.kinds_of_rules_4.insert(kinds::of_command(&command.body));
+        for (rules, _) in RELEASED_KINDS.into_iter().filter(|(rules, _)| command.body.exists_under(*rules)) {
+            self.released_kinds.insert((rules, kinds::of_command(&command.body)));
         }
         if self.index.is_multiple_of(RECORDS_PER_SNAPSHOT) {
             let snapshot = self.state.to_snapshot().unwrap();
@@ -151,7 +152,7 @@ fn assert_as_recorded(recorded: &[&str]) -> Vec<Replica> {
     }
     assert!(
         lines == recorded,
-        "C1: the digests differ from the recorded ones. Rules 1 to 4 are released, so a record that has another effect needs rules 5 \
+        "C1: the digests differ from the recorded ones. Rules 1 to 5 are released, so a record that has another effect needs new rules \
          (docs/internals/formats.md). They are now:\n{}",
         lines.join("\n")
     );
@@ -162,13 +163,13 @@ fn assert_as_recorded(recorded: &[&str]) -> Vec<Replica> {
 fn histories_of_every_command_lead_to_the_recorded_snapshots_and_replies() {
     let mut replicas = assert_as_recorded(&Vec::from_iter(RECORDED.lines().take(FAST)));
     replicas.extend(assert_as_recorded(&Vec::from_iter(RECORDED_RULES_4.lines().take(FAST))));
-    // No digests hold rules 5 until they are released.
-    replicas.extend((history::RULES_5_SEED_MIN..).take(2).map(|seed| replay(seed, RECORDS, None)));
+    replicas.extend(assert_as_recorded(&Vec::from_iter(RECORDED_RULES_5.lines().take(FAST))));
     let seen = BTreeSet::from_iter(replicas.iter().flat_map(|replica| &replica.seen));
     let missing = Vec::from_iter(kinds::all().filter(|kind| !seen.contains(kind)));
     assert!(missing.is_empty(), "no history has {missing:?}");
-    let released = BTreeSet::from_iter(replicas.iter().flat_map(|replica| &replica.kinds_of_rules_4));
-    assert_eq!(released.len(), KINDS_OF_RULES_4, "C1: a new command needs rules 5, in `CommandBody::exists_under`");
+    let released = BTreeSet::from_iter(replicas.iter().flat_map(|replica| &replica.released_kinds));
+    let counts = RELEASED_KINDS.map(|(rules, _)| (rules, released.iter().filter(|it| it.0 == rules).count()));
+    assert_eq!(counts, RELEASED_KINDS, "C1: a new command needs new rules, in `CommandBody::exists_under`");
 }
 
 #[test]
@@ -180,8 +181,8 @@ fn full_seeds_more_histories_lead_to_the_recorded_snapshots_and_replies() {
 
 #[test]
 #[ignore = "full tier: seeds"]
-fn full_seeds_more_histories_under_rules_4_lead_to_the_recorded_snapshots_and_replies() {
-    let recorded = Vec::from_iter(RECORDED_RULES_4.lines().skip(FAST));
+fn full_seeds_more_histories_under_rules_4_and_5_lead_to_the_recorded_snapshots_and_replies() {
+    let recorded = Vec::from_iter(RECORDED_RULES_4.lines().skip(FAST).chain(RECORDED_RULES_5.lines().skip(FAST)));
     assert!(!assert_as_recorded(&recorded).is_empty());
 }
 

@@ -1,4 +1,4 @@
-//! Logs that release 3a53b0fc wrote lead to the states that it reached (C1).
+//! Logs that releases wrote lead to the states that those reached (C1).
 //!
 //! Unlike the digests, these fixtures depend neither on what a leader proposes nor on today's encoding, so they never change.
 
@@ -7,10 +7,13 @@ use crate::{ClusterState, Command, Rules};
 use ringfleet_control::encoding::from_cbor;
 use std::io::Read;
 
-const LOGS: [&[u8]; 3] = [
-    include_bytes!("../../../../../tests/fixtures/3a53b0fc/histories/400.log.gz"),
-    include_bytes!("../../../../../tests/fixtures/3a53b0fc/histories/401.log.gz"),
-    include_bytes!("../../../../../tests/fixtures/3a53b0fc/histories/402.log.gz"),
+const LOGS: [(Rules, &[u8]); 6] = [
+    (Rules::V4, include_bytes!("../../../../../tests/fixtures/3a53b0fc/histories/400.log.gz")),
+    (Rules::V4, include_bytes!("../../../../../tests/fixtures/3a53b0fc/histories/401.log.gz")),
+    (Rules::V4, include_bytes!("../../../../../tests/fixtures/3a53b0fc/histories/402.log.gz")),
+    (Rules::V5, include_bytes!("../../../../../tests/fixtures/0e6b4bd0/histories/801.log.gz")),
+    (Rules::V5, include_bytes!("../../../../../tests/fixtures/0e6b4bd0/histories/802.log.gz")),
+    (Rules::V5, include_bytes!("../../../../../tests/fixtures/0e6b4bd0/histories/803.log.gz")),
 ];
 
 /// Applies a log except for the record `skipped`. Returns the rules of its last snapshot, or where the state differs from a snapshot.
@@ -43,16 +46,16 @@ fn replay(compressed: &[u8], skipped: Option<u64>) -> Result<Rules, String> {
 }
 
 #[test]
-fn released_logs_of_rules_4_lead_to_the_released_states() {
-    for log in LOGS {
+fn released_logs_lead_to_the_released_states() {
+    for (newest, log) in LOGS {
         match replay(log, None) {
-            Ok(rules) => assert_eq!(rules, Rules::V4),
-            Err(difference) => panic!("C1: keep this behaviour, and put the new one behind rules 5; {difference}"),
+            Ok(rules) => assert_eq!(rules, newest),
+            Err(difference) => panic!("C1: keep this behaviour, and put the new one behind new rules; {difference}"),
         }
     }
 }
 
 #[test]
 fn contrast_one_lost_record_leads_to_another_state() {
-    assert!(replay(LOGS[0], Some(1)).unwrap_err().starts_with("after record 500"));
+    assert!(replay(LOGS[0].1, Some(1)).unwrap_err().starts_with("after record 500"));
 }
