@@ -142,12 +142,13 @@ full_faults() {
 
 full_upgrade() {
     local old="$target/releases" new="$target/debug/ringfleet"
-    old_releases d847c48 2b89472 5e14d803 3a53b0fc
+    old_releases d847c48 2b89472 5e14d803 3a53b0fc 0e6b4bd0
     programs
     bash tests/upgrade.sh "$old/d847c48" "$new"
     bash tests/upgrade-journal.sh "$old/2b89472" "$new"
     bash tests/upgrade-features.sh "$old/5e14d803" "$new"
     bash tests/upgrade-features.sh "$old/3a53b0fc" "$new"
+    bash tests/upgrade-features.sh "$old/0e6b4bd0" "$new"
 }
 
 full_package() {

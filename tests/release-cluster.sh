@@ -3,7 +3,7 @@
 # The caller sets `port`, the first of the ports, and `coordinators`, their number. Sourcing this enters a new folder.
 : "${port:?}" "${coordinators:?}"
 data=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../kernels/actors/data")
-packages=$(realpath "$(dirname "${BASH_SOURCE[0]}")/fixtures/3a53b0fc")
+fixtures=$(realpath "$(dirname "${BASH_SOURCE[0]}")/fixtures")
 folder=$(mktemp -d)
 cd "$folder" || exit
 export RINGFLEET_CONFIG=$folder/config.yaml RINGFLEET_STORE=$folder/store RINGFLEET_STORE_KEYS=$folder/keys
@@ -69,6 +69,7 @@ END
 # manifest KIND NAME SPEC
 manifest() { printf -- '---\n{apiVersion: ringfleet.io/v1alpha1, kind: %s, metadata: {name: %s}, spec: {%s}}\n' "$@"; }
 
+card_keys='key_columns: [{name: site, type: text}, {name: user, type: integer}]'
 # Declares what the release that runs can store, and sets `released_rules`.
 declare_all() {
     local journal='shards: 2, durability: journal, recovery: {interval_ms: 3000000}'
@@ -91,23 +92,38 @@ declare_all() {
     released_rules=$(metric c1 ringfleet_coordinator_rules_version)
     if ((released_rules >= 4)); then
         # This type has every kind of summary. Its source is in tests/tests/blackbox/released/summaries.rs.
-        ctl actor put "$packages/meter-1.rfpk"
+        ctl actor put "$fixtures/3a53b0fc/meter-1.rfpk"
         manifest ActorSet meter "type: meter, $journal" | ctl apply -f -
         echo key,at_ms,item,value >samples.csv
+    fi
+    if ((released_rules >= 5)); then
+        # The second version's `Pay` gains fields, and its `Upgrade` turns the one payment into 100 events. Its source is card.py.
+        ctl actor put "$fixtures/0e6b4bd0/card-1.rfpk"
+        {
+            manifest Topic card.skipped 'retention: {age: 30d}'
+            manifest ActorSet card "type: card, $card_keys, on_failure: skip, $journal"
+        } | ctl apply -f -
+        ctl tell card eu,-1 Pay '{"at_ms": 1, "cents": 1, "shop": "kiosk"}'
+        ctl actor put "$fixtures/0e6b4bd0/card-2.rfpk"
     fi
 } >/dev/null
 
 # One round of work. Each adds 1 to 50 text keys and to the tenant's key 7, sells one lot, stirs the swarm, and raises an alert
 # under a new version of the model. From rules 4, it also switches the uploaded type, and gives 20 meters a sample 10 s after the last.
+# From rules 5, 200 cards get a long message each, and one more payment faults and is skipped.
 rounds=0
 work() {
     rounds=$((rounds + 1))
     # First, because a new version takes a checkpoint, and the rest is to stay in the journal.
     ctl table put txmon.model "$data/txmon-model-$((2 - rounds % 2)).json"
     if ((released_rules >= 4)); then
-        ctl actor put "$packages/meter-$((1 + rounds % 2)).rfpk"
+        ctl actor put "$fixtures/3a53b0fc/meter-$((1 + rounds % 2)).rfpk"
         seq -f "%g,$((10000 * rounds)),7,1" 20 >>samples.csv
         ctl load meter Sample samples.csv --producer feed --time at_ms --keep-open
+    fi
+    if ((released_rules >= 5)); then
+        { echo site,user,at_ms,cents,shop && seq -f "eu,%g,$rounds,5,kiosk" -1 198 && echo eu,-1,1,0,kiosk; } >payments.csv
+        ctl load card Pay payments.csv
     fi
     seq -f 'user-%g,1' 50 >>rows.csv
     ctl load named Add rows.csv --producer march

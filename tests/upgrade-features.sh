@@ -3,6 +3,7 @@
 # newest rules; if those are newer, only nodes can go back. After each stage both builds' CLIs add to, and check,
 # text keys with a producer, a durable topic and its sink, a wide actor, tables, provenance, a tenant, the audit log and a set of many shards, in an encrypted store.
 # From release 3a53b0fc, they also switch an uploaded type that has every kind of summary, and advance its watermark.
+# From release 0e6b4bd0, they also send long messages to a set with key columns and `skip`, and import each other's whole exports.
 # Usage: tests/upgrade-features.sh OLD_BINARY NEW_BINARY [FIRST_PORT]
 set -euo pipefail
 old=$(realpath "$1") new=$(realpath "$2") port=${3:-21600} coordinators=3 newest_rules=5
@@ -31,12 +32,26 @@ check_meters() {
         grep -qw "\"${field/:/\":}" answer.json || { echo "ask meter: expected $field in $(<answer.json)" && false; }
     done
 }
+# Each build imports what the one before it has exported, which lacks this round.
+check_cards() {
+    expect 1 "\"events\":$((100 + rounds))\b" ask card eu,-1 Read
+    expect 199 "\"user\":[0-9].*\"events\":$rounds\b" export card
+    expect "$rounds" '"offset":' subscribe card.skipped --from earliest --to-end
+    if [[ -e cards.csv ]]; then
+        manifest ActorSet copy "type: card, $card_keys, shards: 3" | ctl apply -f - >/dev/null
+        ctl import copy cards.csv >/dev/null
+        expect 1 "\"events\":$((99 + rounds))\b" ask copy eu,-1 Read
+        ctl delete copy >/dev/null
+    fi
+    ctl export card --whole --format csv >cards.csv
+}
 check() {
     for cli in "$old" "$new"; do
         work
         archive
         many_shards
         ((released_rules < 4)) || check_meters
+        ((released_rules < 5)) || check_cards
         expect 50 "\"key\":\"user-[0-9]+\".*\"total\":$rounds," export named
         expect 1 "\"total\":$rounds\b" --context ann ask orders 7 Read
         expect 1 "\"times\":$rounds\b" ask swarm 1 StirredAsked

@@ -1,6 +1,8 @@
-"""A program against the package of 3a53b0fc, on the cluster that it left behind there."""
+"""Programs against the packages of releases, on the clusters, exports and plans that they left behind there."""
 
 import contextlib
+import datetime
+import importlib
 import json
 import os
 import shutil
@@ -9,12 +11,40 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 import ringfleet as rf
-from conftest import ctl
+from conftest import MANIFEST, ctl
 
-ARCHIVE = Path(__file__).parents[3] / "tests/fixtures/3a53b0fc/cluster.tar.gz"
-# The addresses that the cluster remembers. It may dial them, and must reach nobody else there.
-OLD_PORTS = (14316, 14318, 14320, 14322)
+FIXTURES = Path(__file__).parents[3] / "tests/fixtures"
+
+
+@contextlib.contextmanager
+def reopened(release, first_port, tmp_path, monkeypatch):
+    """Runs the release's cluster, and yields its folder."""
+    folder = tmp_path / "dev"
+    place = f"--dir={folder}"
+    monkeypatch.setenv("RINGFLEET_CONFIG", os.fspath(tmp_path / "config.yaml"))
+    with contextlib.ExitStack() as stack:
+        # The addresses that the cluster remembers. It may dial them, and must reach nobody else there.
+        for port in range(first_port, first_port + 8, 2):
+            stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", port))
+        # The archive has no certificates, so its data takes the place of a new cluster's.
+        ctl("dev", "up", place, "--coordinators=3", "--nodes=1", "--workers=1", "--devices=cpu", "--lease-ms=30000")
+        stack.callback(ctl, "dev", "down", place)
+        ctl("dev", "down", place, "--keep-data")
+        for data in ("c1/data", "c2/data", "c3/data", "store"):
+            shutil.rmtree(folder / data)
+        subprocess.run(["tar", "-xzf", FIXTURES / release / "cluster.tar.gz", "-C", folder], check=True)
+        ctl("dev", "up", place)
+        yield folder
+
+
+def observed(program):
+    """What the archive's program prints before and after it deploys again."""
+    printed = subprocess.run(
+        [sys.executable, program, "observe"], check=True, stdout=subprocess.PIPE, cwd=program.parent
+    )
+    return [json.loads(line) for line in printed.stdout.splitlines()]
 
 
 def side_of(key, given):
@@ -27,23 +57,56 @@ def side_of(key, given):
 
 
 def test_warming_and_deploying_again_change_no_answer_of_a_released_cluster(tmp_path, monkeypatch):
-    folder = tmp_path / "dev"
-    place = f"--dir={folder}"
-    monkeypatch.setenv("RINGFLEET_CONFIG", os.fspath(tmp_path / "config.yaml"))
-    with contextlib.ExitStack() as stack:
-        for port in OLD_PORTS:
-            stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", port))
-        # The archive has no certificates, so its data takes the place of a new cluster's.
-        ctl("dev", "up", place, "--coordinators=3", "--nodes=1", "--workers=1", "--devices=cpu", "--lease-ms=30000")
-        stack.callback(ctl, "dev", "down", place)
-        ctl("dev", "down", place, "--keep-data")
-        for data in ("c1/data", "c2/data", "c3/data", "store"):
-            shutil.rmtree(folder / data)
-        subprocess.run(["tar", "-xzf", ARCHIVE, "-C", folder], check=True)
+    with reopened("3a53b0fc", 14316, tmp_path, monkeypatch) as folder:
         expected = json.loads((folder / "expected.json").read_text())["answers"]
-        ctl("dev", "up", place)
         # The released package has no values of its enum, so it takes positions until it is deployed again.
         assert side_of("early", 1) == "SELL"
-        printed = subprocess.run([sys.executable, folder / "till.py", "observe"], check=True, stdout=subprocess.PIPE)
+        assert observed(folder / "till.py") == [expected, expected]
         assert [side_of("early", None), side_of("late", 1), side_of("late", 2)] == ["SELL", "BUY", "SELL"]
-    assert [json.loads(line) for line in printed.stdout.splitlines()] == [expected, expected]
+
+
+def test_the_features_and_containers_of_0e6b4bd0_answer_as_they_did_also_after_a_deployment(tmp_path, monkeypatch):
+    with reopened("0e6b4bd0", 14326, tmp_path, monkeypatch) as folder:
+        expected = json.loads((folder / "expected.json").read_text())
+        before, after = observed(folder / "shop.py")
+        assert before + after == [it if isinstance(it, str) else pytest.approx(it, abs=1e-9) for it in expected]
+        ctl("checkpoint", "verify", f"--store={folder / 'store'}")
+
+
+@pytest.mark.filterwarnings("ignore:an export has no timers")
+def test_fields_keep_their_released_bytes_and_a_released_whole_export_comes_back(monkeypatch):
+    release = FIXTURES / "0e6b4bd0"
+    monkeypatch.syspath_prepend(release)
+    card = importlib.import_module("card")
+    with rf.connect("dev", timeout=60) as cluster:
+
+        def exported(name):
+            return sorted(cluster.export(name, whole=True).to_arrow().to_pylist(), key=lambda row: row["key"])
+
+        # A class whose fields, messages or `Upgrade` compiled to something else would be refused, or convert the states.
+        ctl("actor", "put", os.fspath(release / "card-2.rfpk"))
+        ctl("apply", "-f", "-", stdin=MANIFEST % ("card", "card", "number"))
+        cluster.deploy(card.Card)
+        for at in range(1, 6):
+            cluster.tell(card.Card, 1, card.Pay(1_500_000 * at, 7 * at, "ab"[at % 2], at / 4 if at % 2 else None))
+        cluster.tell(card.Card, 2, card.Pay(1, 0, "fails"))
+        with pytest.raises(rf.ActorError, match="divide_by_zero"):
+            cluster.flush()
+        ctl("apply", "-f", "-", stdin=MANIFEST % ("copy", "card", "number"))
+        assert cluster.import_states("copy", release / "cards.jsonl") == 2
+        released = [json.loads(line) for line in (release / "cards.jsonl").read_text().splitlines()]
+        released = [{name: it for name, it in row.items() if name != "key_hex"} for row in released]
+        assert exported("card") == released == exported("copy")
+        values = eval((release / "card.txt").read_text(), {"datetime": datetime})
+        assert {name: cluster.state("copy", 1)[name] for name in values} == values
+
+
+def test_a_definition_gives_its_released_plan_and_signatures(monkeypatch):
+    """A feature with another signature counts as changed, and a deployment discards its state."""
+    monkeypatch.syspath_prepend(FIXTURES / "0e6b4bd0")
+    plan = importlib.import_module("plan")
+    with rf.connect("dev", timeout=60) as cluster:
+        plan.features.deploy(cluster, plan.history, lanes=2, log=True, shards=1)
+        pages = range(cluster.ask("planned", 0, "PlanPage", {"page": 0})["pages"])
+        stored = "".join(cluster.ask("planned", 0, "PlanPage", {"page": it})["text"] for it in pages)
+    assert json.loads(stored) == json.loads((FIXTURES / "0e6b4bd0/plan.json").read_text())

@@ -301,18 +301,36 @@ fn a_cluster_of_5e14d803_with_every_feature_answers_as_it_did_and_goes_on() {
     });
 }
 
+/// The shards have the producer's three rounds and their watermarks, so only the fourth of each arrives.
+fn meters_go_on(it: &Reopened) -> Result<()> {
+    fs::write(it.path("samples.csv"), fs::read_to_string(it.path("samples.csv"))? + "3,40000,7,1\n")?;
+    it.stdout("load meter Sample samples.csv --producer feed --time at_ms --keep-open")?;
+    it.stdout("actor rollback meter")?;
+    let seen = json!({ "version": 101, "watermark_ms": 40_000, "watermarks": 3, "alarms": 3, "hour": 4 });
+    it.answers("ask meter 3 Read", vec![json!({ "fields": seen })])
+}
+
 #[test]
 fn a_cluster_of_3a53b0fc_with_every_feature_answers_as_it_did_and_goes_on() {
     run(async |env| {
         let it = Reopened::start(&env, "3a53b0fc/features.tar.gz", 1, &[14411, 14414], None).await?;
         answers_as_recorded_and_goes_on(&it, "3a53b0fc").await?;
+        meters_go_on(&it)?;
+        it.cluster.stop().await
+    });
+}
 
-        // The shards have the producer's three rounds and their watermarks, so only the fourth of each arrives.
-        fs::write(it.path("samples.csv"), fs::read_to_string(it.path("samples.csv"))? + "3,40000,7,1\n")?;
-        it.stdout("load meter Sample samples.csv --producer feed --time at_ms --keep-open")?;
-        it.stdout("actor rollback meter")?;
-        let seen = json!({ "version": 101, "watermark_ms": 40_000, "watermarks": 3, "alarms": 3, "hour": 4 });
-        it.answers("ask meter 3 Read", vec![json!({ "fields": seen })])?;
+#[test]
+fn a_cluster_of_0e6b4bd0_with_every_feature_answers_as_it_did_and_goes_on() {
+    run(async |env| {
+        let it = Reopened::start(&env, "0e6b4bd0/features.tar.gz", 1, &[14421, 14424], None).await?;
+        answers_as_recorded_and_goes_on(&it, "0e6b4bd0").await?;
+        meters_go_on(&it)?;
+
+        // Each round has skipped one payment. The set remembers its `Upgrade`, which would multiply the count again.
+        ensure!(it.json("subscribe card.skipped --from earliest --to-end")?.len() == 3);
+        it.stdout(&format!("actor put {FIXTURES}/0e6b4bd0/card-2.rfpk"))?;
+        it.answers("ask card eu,-1 Read", vec![json!({ "fields": { "events": 103 } })])?;
         it.cluster.stop().await
     });
 }

@@ -1,17 +1,17 @@
-//! Data protocol 7: every kind of frame has the bytes that 3a53b0fc wrote, and those bytes decode to the same value.
+//! Data protocols 7 and 8: every kind of frame has the bytes that its release wrote, and those bytes decode to the same value.
 
 use bytemuck::cast_slice;
-use ringfleet_abi::operation::{Failure, OPERATION_INSPECT, OPERATION_RESTART};
+use ringfleet_abi::operation::{Failure, OPERATION_INSPECT, OPERATION_RESTART, import_slots};
 use ringfleet_abi::{
     ActorId, Envelope, Epoch, Flags, Hlc, Incarnation, LostReason, NodeId, SessionId, SetId, ShardId, ShardIndex,
     Verdict, VerdictBody,
 };
-use ringfleet_proto::producer::{Entry, Holder};
-use ringfleet_proto::wire::failed_tells::FailedTells;
+use ringfleet_proto::producer::{Entry, FEED_NAME, Holder, RESERVED_FROM};
+use ringfleet_proto::wire::failed_tells::{FailedTells, sequence_of, with_sequence};
 use ringfleet_proto::wire::transfer::{FilterState, Trailer, Transfer};
 use ringfleet_proto::wire::{self, Answer, Frame, Hello, Pressure, RunHeader, key_texts, producers, streams};
 use ringfleet_proto::{CloseReason, PeerIdentity, Source};
-use ringfleet_runs::Queue;
+use ringfleet_runs::{Queue, Run};
 
 use super::pinned::Pinned;
 
@@ -256,4 +256,59 @@ fn every_frame_of_data_protocol_7_has_its_released_bytes() {
     texts_of_keys(&mut pinned);
     named_producers(&mut pinned);
     pinned.assert_as_in("3a53b0fc/frames.txt", "Add a kind of frame under a new data protocol instead");
+}
+
+/// Frames in which each message of several slots is one row. Protocol 7 refuses them.
+fn long_runs(pinned: &mut Pinned) {
+    let long = |key: u64| Vec::from_iter(envelope(key << 20, Flags::NONE, &[]).split(&[key as u8; 70]));
+    let slots = Vec::from_iter((1..4).flat_map(long));
+    let (queue, all) = (Queue::from(slots.clone()), 0..slots.len());
+    let header = wire::DeliverHeader { source: NODE, lease_end_ms: 77, placement_index: 44 };
+    for (name, shard) in [("deliver-long", SHARD), ("deliver-long-trunk", ShardId::new(SET, wire::TRUNK))] {
+        let count = slots.len() as u32;
+        let run = RunHeader { shard, count, generation: 2, attempt: 3, epoch: Epoch(4), first_seq: 5 };
+        let frame = written(|frame| {
+            let mut writer = wire::DeliverWriter::for_version(frame, 8, &header);
+            writer.run_from(&run, &queue, all.clone());
+            writer.finish();
+        });
+        let frame = pinned.bytes(name, frame);
+        let Ok(Frame::Deliver(read)) = wire::decode_at(8, &frame) else { panic!("{name} does not decode") };
+        let runs = Vec::from_iter(read.runs().map(|run| (run.header, Vec::from_iter(run.envelopes(0)))));
+        assert!(runs == [(run, slots.clone())] && wire::decode_at(VERSION, &frame).is_err(), "{name}");
+    }
+
+    let frame = written(|frame| wire::write_reply_run(frame, SESSION, 99, &Run::of(&slots), all.clone()));
+    let frame = pinned.bytes("replies-long", frame);
+    assert!(matches!(wire::decode_at(8, &frame), Ok(Frame::Replies(read)) if read.envelopes().eq(queue.iter())));
+    assert!(wire::decode_at(VERSION, &frame).is_err());
+
+    let at = streams::Position { first: 2, view: 3, losses: 4, idle: true };
+    let published = |slots| written(|frame| streams::Response::Published { id: 1, at, slots }.encode(frame));
+    let mut frame = published(&[]);
+    streams::pack_published(8, &mut frame, &queue, all);
+    let frame = pinned.bytes("published-long", frame);
+    assert_eq!(streams::unpack(8, &frame), Ok(published(cast_slice(&slots)).into()));
+    assert!(streams::unpack(VERSION, &frame).is_err());
+}
+
+#[test]
+fn what_data_protocol_8_adds_has_its_released_bytes() {
+    let mut pinned = Pinned::default();
+    long_runs(&mut pinned);
+
+    let entry = Entry { name: FEED_NAME.into(), positions: [(RESERVED_FROM, 7)].into(), ..entry() };
+    let request = producers::Request { id: 1, shard: SHARD, epoch: Epoch(2), verb: producers::Verb::Watermarks, entry };
+    assert_eq!(producers::Request::decode(8, &pinned.bytes("watermarks", request.encode())), Ok(Some(request)));
+
+    let body = VerdictBody { position: 1, fault: 2, worker: 3, kind: 4 };
+    let nack = with_sequence(&Envelope::verdict(&tells(1)[0], Verdict::BadMessage, body, Hlc(5)), 6);
+    pinned.bytes("nack-with-sequence", bytemuck::bytes_of(&nack).to_vec());
+    assert_eq!(sequence_of(&nack), Some(6));
+
+    // Journals store these slots too.
+    for (kind, payload) in import_slots(7, &[[1; 32], [0; 32], [2; 32]].concat(), Some(Failure::IMPORTING)) {
+        pinned.bytes(format!("import-{kind}"), payload.to_vec());
+    }
+    pinned.assert_as_in("0e6b4bd0/frames.txt", "Add a kind of frame under a new data protocol instead");
 }

@@ -12,7 +12,7 @@ use ringfleet_ir::program::{
 use ringfleet_ir::ty::{Float, Int};
 
 use super::pinned::Pinned;
-use super::unpack;
+use super::{FIXTURES, unpack};
 
 const LOCAL: Operand = Operand::Local(1);
 const CONST: Operand = Operand::Const(2);
@@ -142,16 +142,21 @@ fn every_part_of_a_package_has_its_released_bytes_and_every_call_its_position() 
     pinned.assert_as_in("3a53b0fc/package.txt", advice);
 }
 
-/// A stricter check would keep a node from loading what a cluster has stored.
+/// A stricter check would keep a node from loading what a cluster has stored. The histories in checkpoints hold the hashes.
 #[test]
-fn the_packages_that_3a53b0fc_built_of_its_types_are_still_accepted() {
+fn released_packages_are_still_accepted_and_keep_their_hashes() {
     let folder = tempfile::tempdir().unwrap();
     unpack("3a53b0fc/packages.tar.gz", folder.path()).unwrap();
-    let files = Vec::from_iter(fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path()));
-    assert!(!files.is_empty());
+    let mut files = Vec::from_iter(fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path()));
+    files.extend([1, 2].map(|version| format!("{FIXTURES}/0e6b4bd0/card-{version}.rfpk").into()));
+    let mut pinned = Pinned::default();
     for file in files {
         let bytes = fs::read(&file).unwrap();
         let loaded = Loaded::new(&bytes, interpret).unwrap_or_else(|cause| panic!("{}: {cause}", file.display()));
-        assert!(loaded.package().to_bytes() == bytes, "{} is written differently", file.display());
+        let package = loaded.package();
+        assert!(package.to_bytes() == bytes, "{} is written differently", file.display());
+        let hashes = (package.layout_id(), package.code_id(), package.upgrade_identity(&[]).map(|it| it.id));
+        pinned.text(file.file_name().unwrap().to_str().unwrap(), format_args!("{hashes:?}"));
     }
+    pinned.assert_as_in("0e6b4bd0/hashes.txt", "Add a hash beside the released ones instead");
 }

@@ -4,7 +4,9 @@ use ringfleet_actor::event_time::{Alarm, Watermark};
 use ringfleet_actor::loaded::{Loaded, interpret};
 use ringfleet_actor::prelude::*;
 use ringfleet_actor::testing::StateSlot;
-use ringfleet_actor::{ActorId, AnyBehaviour, AnyMessage, Envelope, Flags, Hlc, SendBuffer, SetId, package};
+use ringfleet_actor::{
+    ActorId, AnyBehaviour, AnyMessage, Envelope, Flags, Hlc, SendBuffer, SetId, TypeDescriptor, package,
+};
 use ringfleet_ir::summaries::{Kind, Spec};
 
 use super::FIXTURES;
@@ -12,8 +14,7 @@ use super::pinned::Pinned;
 
 /// The fixture `meter-1.rfpk` is what 3a53b0fc built of [`Meter`]. `meter-2.rfpk` has the version 102.
 const VERSION: u64 = 101;
-/// The kinds that the next release has to pin.
-const UNRELEASED: [Kind; 2] = [Kind::Rolling, Kind::Buckets];
+const ADVICE: &str = "Stored states have these bytes, so add a kind with a new name";
 
 #[summary(sliding = "40s", buckets = 4, lateness = "20s")]
 struct Recent;
@@ -117,9 +118,36 @@ impl Meter {
     }
 }
 
+#[summary(rolling = "40s", capacity = 12, buckets = 4)]
+struct Exact;
+#[summary(buckets = "40s", step = "10s", keep = "variance, minimum, maximum")]
+struct Full;
+#[summary(buckets = "30s", step = "10s", keep = "maximum")]
+struct Lean;
+
+/// The kinds that 0e6b4bd0 added.
+#[actor(name = "windows")]
+#[derive(Default)]
+struct Windows {
+    values: Exact,
+    items: Exact,
+    full: Full,
+    lean: Lean,
+}
+
+#[handlers]
+impl Windows {
+    fn on_sample(&mut self, m: &Sample, _ctx: &mut Ctx) {
+        self.values.add(m.at_ms, m.value);
+        self.items.add_item(m.at_ms, m.item);
+        self.full.add(m.at_ms, m.value);
+        self.lean.add(m.at_ms, m.value);
+    }
+}
+
 /// The state after samples that are out of order, wrap each ring, overflow each list and exceed the range of the quantiles.
-fn state_after_samples(handle: impl Fn(&mut [u8], &Envelope, &mut Ctx<'_>)) -> Vec<u8> {
-    let (mut state, me) = (StateSlot::new(Meter::TYPE_DESCRIPTOR), ActorId::new(SetId(1), 7));
+fn state_after_samples(ty: &'static TypeDescriptor, handle: impl Fn(&mut [u8], &Envelope, &mut Ctx<'_>)) -> Vec<u8> {
+    let (mut state, me) = (StateSlot::new(ty), ActorId::new(SetId(1), 7));
     for step in 0..200_u64 {
         let at_ms = 3_500_000 + 700 * step + step * 7919 % 9000;
         let sample = Sample { at_ms, item: step * step % 23, value: (step * 104_729 % 181) as f64 / 10.0 - 5.0 };
@@ -128,19 +156,23 @@ fn state_after_samples(handle: impl Fn(&mut [u8], &Envelope, &mut Ctx<'_>)) -> V
         let mut draws = ringfleet_abi::Draws::new(0);
         handle(state.bytes_mut(), &message, &mut Ctx::new(me, &message, Hlc(0), &mut sends, &mut draws));
     }
-    state.bytes_mut()[..Meter::TYPE_DESCRIPTOR.state_bytes].to_vec()
+    state.bytes_mut()[..ty.state_bytes].to_vec()
 }
 
-fn linked_state() -> Vec<u8> {
-    state_after_samples(|state, message, ctx| (Meter::TYPE_DESCRIPTOR.handle)(state, message, ctx).expect("no fault"))
+fn linked_state(ty: &'static TypeDescriptor) -> Vec<u8> {
+    state_after_samples(ty, |state, message, ctx| (ty.handle)(state, message, ctx).expect("no fault"))
 }
 
 #[test]
 fn every_kind_of_summary_has_its_released_layout_and_bytes() {
-    let (ty, state, mut pinned) = (Meter::TYPE_DESCRIPTOR, linked_state(), Pinned::default());
-    pinned.text("layout", ty.layout_hash);
-    for pair in ty.state.windows(2) {
-        pinned.bytes(format!("state-{}", pair[0].name), state[pair[0].offset..pair[1].offset].to_vec());
+    let mut pinned = Pinned::default();
+    for (prefix, ty) in [("", Meter::TYPE_DESCRIPTOR), ("windows-", Windows::TYPE_DESCRIPTOR)] {
+        let state = linked_state(ty);
+        pinned.text(format!("{prefix}layout"), ty.layout_hash);
+        for (at, field) in ty.state.iter().enumerate() {
+            let end = ty.state.get(at + 1).map_or(state.len(), |next| next.offset);
+            pinned.bytes(format!("{prefix}state-{}", field.name), state[field.offset..end].to_vec());
+        }
     }
     let watermark = Watermark::DESCRIPTOR;
     let fields = ringfleet_actor::plain::layout_hash(watermark.fields);
@@ -160,6 +192,11 @@ fn every_kind_of_summary_has_its_released_layout_and_bytes() {
         &[("top", "8")],
         &[("map", "16")],
         &[("alarm", "")],
+        &[("rolling", "30d")],
+        &[("rolling", "1h"), ("capacity", "12"), ("buckets", "4")],
+        &[("buckets", "30d"), ("step", "1d")],
+        &[("buckets", "1h"), ("step", "7m"), ("keep", "count,variance,maximum")],
+        &[("buckets", "1h"), ("step", "7m"), ("keep", "mean,minimum")],
     ] {
         let spec = Spec::of_options(options).unwrap();
         assert_eq!(Spec::of_name(&spec.to_string()), Some(spec));
@@ -168,9 +205,9 @@ fn every_kind_of_summary_has_its_released_layout_and_bytes() {
         kinds.push(spec.kind);
     }
     kinds.dedup();
-    kinds.extend(UNRELEASED);
     assert_eq!(kinds, Kind::ALL, "a new kind of summary needs its options here, and a fixture at its release");
-    pinned.assert_as_in("3a53b0fc/summaries.txt", "Stored states have these bytes, so add a kind with a new name");
+    pinned.assert_as_in("3a53b0fc/summaries.txt", ADVICE);
+    pinned.assert_as_in("0e6b4bd0/summaries.txt", ADVICE);
 }
 
 /// A package carries the code of its summaries, and a redeployment hands its states to today's code.
@@ -179,6 +216,8 @@ fn a_package_of_3a53b0fc_leaves_the_same_summaries_as_this_build() {
     let bytes = std::fs::read(format!("{FIXTURES}/3a53b0fc/meter-1.rfpk")).unwrap();
     let released = Loaded::new(&bytes, interpret).unwrap();
     assert!(!released.package().pauses_for(&package::of(Meter::TYPE_DESCRIPTOR).unwrap()));
-    let state = state_after_samples(|state, message, ctx| released.handle(state, message, ctx).unwrap());
-    assert_eq!(state, linked_state());
+    let state = state_after_samples(Meter::TYPE_DESCRIPTOR, |state, message, ctx| {
+        released.handle(state, message, ctx).unwrap()
+    });
+    assert_eq!(state, linked_state(Meter::TYPE_DESCRIPTOR));
 }
