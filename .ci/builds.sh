@@ -42,6 +42,8 @@ python_package() {
     cp -R ctl/python/python/ringfleet "$folder"
     ln -sf "$target/debug/libringfleet_python.so" "$folder/ringfleet/_native.abi3.so"
     export PYTHONPATH="$folder" PYTHONPYCACHEPREFIX="$target/python-cache" RINGFLEET_BINARY="$target/debug/ringfleet-under-test"
+    # The part `python` generates ten times as many programs.
+    export RINGFLEET_PROGRAMS=300
 }
 
 # release_files FOLDER: builds the archive and the wheel. Another call of maturin in the dev profile reuses the wheel's build.

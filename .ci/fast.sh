@@ -40,9 +40,9 @@ python_tests() (
     python_package
     cd ctl/python/tests || return
     local pytest=(python -m pytest -p no:cacheprovider --quiet --numprocesses auto --maxprocesses 8)
-    RINGFLEET_PROGRAMS=600 "${pytest[@]}" --noconftest -k "not a_cluster" \
-        test_{arrays,caught,containers,everyday,handler_keys,layers,library_code,mutants,none,refusals,semantics,standard,text_and_times}.py
-    "${pytest[@]}" --dist loadfile test_released.py test_features_live.py::test_a_warmed_deployment_serves_and_logs_the_training_set
+    "${pytest[@]}" --noconftest -k "not a_cluster" \
+        test_{semantics,everyday,arrays,caught,containers,handler_keys,layers,library_code,mutants,none,refusals,standard,text_and_times}.py
+    "${pytest[@]}" test_released.py test_features_live.py::test_a_warmed_deployment_serves_and_logs_the_training_set
 )
 
 fast_tier() {

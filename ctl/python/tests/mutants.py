@@ -35,7 +35,7 @@ MUTANTS = {
         "_compiler/core/flow.py",
         'self.assign(Local(local.ty), {"Use": operand})) for',
         "operand) for",
-        "test_everyday.py",
+        "test_everyday.py::test_everyday_code_gives_cpythons_result",
     ),
     "changed-alias-stays-readable": Mutant(
         "_compiler/core/aliases.py",
@@ -47,7 +47,7 @@ MUTANTS = {
         "_compiler/syntax/exceptions.py",
         "statements.block(flow, stmt.finalbody)\n        flow.leave(outer",
         "flow.leave(outer",
-        "test_everyday.py",
+        "test_everyday.py::test_everyday_code_gives_cpythons_result",
     ),
     "full-deque-drops-the-wrong-end": Mutant(
         "_compiler/library/containers/keyed.py",
