@@ -31,7 +31,7 @@ for python in ${RINGFLEET_TEST_PYTHONS:-}; do
     "$python" -m venv "$scratch/other"
     "$scratch/other/bin/pip" install --quiet --disable-pip-version-check --no-compile "$scratch"/*.whl mpmath numpy pytest
     RINGFLEET_PROGRAMS=600 "$scratch/other/bin/python" -m pytest -p no:cacheprovider --noconftest \
-        tests/test_{advice,arrays,caught,containers,everyday,handler_keys,library_code,limits,none,refusals,semantics,standard,text_and_times}.py -k "not a_cluster"
+        tests/test_{advice,arrays,caught,containers,everyday,handler_keys,identities,library_code,limits,none,refusals,semantics,standard,text_and_times}.py -k "not a_cluster"
 done
 if [[ -n "${RINGFLEET_TEST_NEWEST_PYTHON:-}" ]]; then
     "$RINGFLEET_TEST_NEWEST_PYTHON" -m venv "$scratch/newest"

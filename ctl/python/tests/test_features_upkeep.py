@@ -1,5 +1,6 @@
 """Deployed features stay exact, or say what is wrong: with late events, full sets, functions that raise, tenants and restores."""
 
+import ast
 import json
 import math
 from collections.abc import Iterator
@@ -12,6 +13,8 @@ import ringfleet as rf
 from broker import BINARY
 from conftest import ctl
 from feature_cases import assert_same, records
+from ringfleet._features.functions import Function
+from ringfleet._features.signatures import Contents
 from test_features_live import cards, fitted, sales
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
@@ -183,3 +186,35 @@ def test_restored_features_go_on_serving_and_changing(tmp_path: Path) -> None:
         live.warm(events[:50])
         assert_same(live.ask_table(events[50:]).to_pandas(), f.training_set(events).to_pandas()[f.names][50:])
         live.delete()
+
+
+def filtered(limit: int = 5) -> rf.Features:
+    f = rf.Features("pythons")
+    paid = f.stream("paid", time="at_ms", schema={"card": int, "amount": float})
+    f["large"] = paid.groupby("card").rolling("1d", where=lambda row: row.amount > limit).count()
+    return f
+
+
+@pytest.mark.parametrize("is_from_0_2_0", [False, True])
+def test_a_deployment_from_another_python_keeps_the_state_or_says_how(
+    cluster: rf.Connection, monkeypatch: pytest.MonkeyPatch, is_from_0_2_0: bool
+) -> None:
+    event = {"card": 1, "amount": 9.0, "at_ms": 10**12}
+    with monkeypatch.context() as patch:
+        if is_from_0_2_0:
+            patch.setattr("ringfleet._features.deployment.note_identities", lambda *_: None)
+        assert filtered().deploy(cluster, shards=2).ask(event) == {"large": 1}
+    with monkeypatch.context() as patch:
+        patch.setattr(Contents, "_of_statements", lambda _, body: [f"({ast.unparse(it)})" for it in body])
+        other = filtered()
+    # `deploy` computes the signature again, to see whether a variable has changed.
+    monkeypatch.setattr(Function, "check_unchanged", lambda _: None)
+    assert other["large"]._signature != filtered()["large"]._signature
+    if is_from_0_2_0:
+        with pytest.raises(rf.RefusedError, match="'large' differs.*deploy the unchanged definition once"):
+            other.deploy(cluster)
+        filtered().deploy(cluster)
+    assert other.deploy(cluster).ask(event) == {"large": 2}
+    assert filtered().deploy(cluster).ask(event) == {"large": 3}
+    with pytest.warns(UserWarning, match="are missing until `warm`"):
+        filtered(6).deploy(cluster).delete()

@@ -10,9 +10,9 @@ from .code import Module, method, when
 from .columns import NUMBERS, capacity
 from .entry_code import MODE
 from .feature import Feature
-from .functions import digest
 from .part_code import DETAILS, values_name
 from .plan import Part, Plan, Scoring
+from .signatures import digest
 
 
 def write_model(module: Module, scoring: Scoring) -> None:

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 from .batches import columns_of
 from .entry_code import MODE, message_names
-from .functions import digest
 from .part_code import DETAILS
 from .plan import Plan
+from .signatures import digest
 from .steps import CAUSES, ERRORS
 from .training import details_of
 

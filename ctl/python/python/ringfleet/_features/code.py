@@ -10,7 +10,8 @@ from typing import Any
 from .._layouts.types import Options, declaration
 from .columns import capacity, identifiers
 from .feature import Input
-from .functions import Filter, Function, digest
+from .functions import Filter, Function
+from .signatures import digest
 from .steps import ERRORS
 
 # No field of a user begins with `_`, so none hides these names in the body of a class.

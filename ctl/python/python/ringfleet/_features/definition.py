@@ -16,8 +16,8 @@ from . import answer_code, entry_code, pages, part_code
 from .code import Module
 from .columns import capacity, checked_name
 from .feature import Feature, Input
-from .functions import digest
 from .plan import Part, Plan, Scoring, check_size, inputs_of, planned
+from .signatures import digest
 from .streams import FeatureStream, check_key
 
 

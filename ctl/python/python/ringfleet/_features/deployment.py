@@ -16,6 +16,7 @@ from .code import Module, method
 from .definition import Definition, Model
 from .filling import History, fill, report_unused
 from .plan import Part, Plan, Scoring
+from .recognition import note_identities, recognised
 from .status import clocks_of, deployed_plan, has_events, lost_rows, set_types
 
 if TYPE_CHECKING:
@@ -137,6 +138,7 @@ def _note_waiting(definition: Definition, plan: Plan, serving: Scoring | None) -
                 "keep that feature as it is for now, and give a changed one another name, or deploy with reset=True, which discards the live state"
             )
         plan.scoring = serving
+    note_identities(definition, plan)
 
 
 def _classes(definition: Definition, plan: Plan, new: Sequence[Part], retiring: Sequence[Part]) -> dict[str, Any]:
@@ -191,7 +193,7 @@ def _unfilled(cluster: Connection, plan: Plan, history: History) -> list[Part]:
 
 def warm(cluster: Connection, definition: Definition, history: History) -> str | None:
     """If the history does not fit, it changes nothing and returns why."""
-    old = deployed_plan(cluster, definition.name)
+    old = recognised(definition, deployed_plan(cluster, definition.name))
     plan = definition.plan(old)
     if (plan.features, plan.parts) != (old.features, old.parts):
         raise RefusedError("other features are deployed than these; deploy them first")
@@ -276,7 +278,7 @@ def deploy(
     for name in settings.keys() - _SETTINGS:
         raise TypeError(f"unexpected keyword argument '{name}'")
     old = _existing(cluster, definition.name)
-    old = None if reset else old
+    old = recognised(definition, old) if old and not reset else None
     if old and not allow_wide:
         _check_paths(definition, old)
     plan, new = _planned(cluster, definition, old, (log, lanes), settings)

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from .columns import Schema
-from .functions import Filter, Function, constant, digest
+from .functions import Filter, Function, constant
+from .signatures import digest, stable_digest
 
 
 @dataclass(frozen=True, eq=False)
@@ -24,8 +25,15 @@ class Input:
 
     @cached_property
     def signature(self) -> str:
+        return digest(*self._described("signature"))
+
+    @cached_property
+    def identity(self) -> str:
+        return stable_digest(*self._described("identity"))
+
+    def _described(self, hash_name: str) -> tuple[object, ...]:
         parts = (self.column, self.where, self.deleted)
-        return digest(self.schema.name, self.type, [getattr(it, "signature", it) for it in parts])
+        return self.schema.name, self.type, [getattr(it, hash_name, it) for it in parts]
 
     @property
     def is_plain(self) -> bool:
@@ -89,8 +97,13 @@ class Feature:
     @cached_property
     def _signature(self) -> str:
         """Features with the same one have the same values."""
+        return digest(*self._described(), [it.signature for it in self._inputs])
+
+    @cached_property
+    def _identity(self) -> str:
+        """As `_signature`, but the same with every version of Python."""
+        return stable_digest(*self._described(), [it.identity for it in self._inputs])
+
+    def _described(self) -> tuple[object, ...]:
         window = (self.window_ms, self.lag_ms, self.closed, self.capacity, self.step_ms, self.nth)
-        inputs = [it.signature for it in self._inputs]
-        return digest(
-            self.kind, self.stream, self.by, self.on, window, constant(self.default, self._type, "`default`"), inputs
-        )
+        return self.kind, self.stream, self.by, self.on, window, constant(self.default, self._type, "`default`")

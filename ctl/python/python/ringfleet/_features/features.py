@@ -364,6 +364,7 @@ class Features:
         Raises:
             InvalidError: As for `training_set`; or an event exceeds a message, or a deployed column has another type.
             RefusedError: The name is taken, the answers would outgrow a message, or the model that is serving would lose a feature before the next one can begin.
+                Or version 0.2.0 has deployed a feature with a function, and it is unknown whether that has changed.
 
         Warns:
             UserWarning: New features still lack their history, or a different history or `until` is ignored.

@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 from .code import Module
 from .columns import MESSAGE_BYTES_MAX, bytes_of
-from .functions import digest
+from .signatures import digest
 
 # The name and type of each field of each page. It consists of lists, as in JSON.
 Pages: TypeAlias = list[list[list[str]]]

@@ -13,8 +13,8 @@ from typing import Any
 from .._errors import InvalidError, RefusedError
 from .columns import MESSAGE_BYTES_MAX, Schema, bytes_of, identifiers
 from .feature import Feature, Input
-from .functions import digest
 from .pages import Pages
+from .signatures import digest
 from .slots import HEAD_BYTES, STATE_BYTES_MAX, slot_key, slots_of
 
 _FORMAT = 1
