@@ -59,7 +59,7 @@ MUTANTS = {
         "_compiler/library/times/datetimes.py",
         "Items(a.parts[::2]), Items(b.parts[::2])",
         "Items(a.parts[:1]), Items(b.parts[:1])",
-        "test_text_and_times.py",
+        "test_text_and_times.py::test_a_naive_time_is_not_the_aware_one_with_its_digits",
     ),
     "window-ignores-its-lag": Mutant("_features/part_code.py", "{it.lag_ms}{closed}", "0{closed}", JOB),
     "deleted-row-stays-in-its-table": Mutant(

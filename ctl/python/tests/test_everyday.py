@@ -212,6 +212,8 @@ def test_an_error_is_caught_by_its_class_and_by_no_other(body):
 
 # None of these faults for any of the messages.
 ACCEPTED = [
+    # A loop whose variables take each other's values
+    "a, b = float(m.i), 0.5\nfor v in m.items:\n    a, b = b, a\nself.x = a - 2 * b",
     # try
     "try:\n    v = 6 // m.i\nexcept ZeroDivisionError:\n    v = 0.5\nelse:\n    v += 1\nfinally:\n    self.k += 1\nself.x = v",
     "v = 1\ntry:\n    v = 2\n    w = 6 // m.i\n    v = 3\n    w = m.items[w]\n    v = 4\nexcept IndexError:\n    self.n = v + w\nexcept:\n    self.n = -v",

@@ -195,6 +195,14 @@ def test_times_give_cpythons_result(group):
     run(FIELDS, SETTING + TIMES[group], module=CONSTANTS, draw=moments, rounds=150)
 
 
+def test_a_naive_time_is_not_the_aware_one_with_its_digits():
+    compare = "utc = START.astimezone(timezone.utc)\nself.ok = utc == utc.replace(tzinfo=None if j else timezone.utc)"
+    twins = Twins(source(FIELDS, [compare], CONSTANTS))
+    for j in (0, 1):
+        assert twins.send("Input", 0, j, j, 0.0, "", [], "", "") is None
+        assert twins.actor.ok == (not j)
+
+
 def test_a_time_that_cannot_be_made_faults():
     twins = Twins(source(FIELDS, ["self.t = datetime.fromtimestamp(x, INDIA)", "self.span = timedelta(x)"], CONSTANTS))
     for x in (math.nan, math.inf, 1e12, -1e300):
