@@ -52,6 +52,7 @@ mod scan;
 mod schema;
 pub mod schemas;
 mod summaries;
+mod table_formats;
 mod template;
 #[cfg(test)]
 mod tests;

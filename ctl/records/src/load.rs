@@ -9,12 +9,10 @@ use crate::error::{Error, ErrorKind, escape_controls};
 use crate::names::{by_numbers, defaulted_in};
 use crate::pieces::Pieces;
 use crate::read::{Options, Reader};
-use crate::{Encoder, Rows};
+use crate::{Encoder, Rows, table_formats};
 
 /// Deeper than any partitioning. It stops a link that leads back to its folder.
 const DEPTH_MAX: usize = 16;
-/// The logs of tables whose folders also hold files that are no longer part of them.
-const TABLE_LOGS: [(&str, &str); 2] = [("_delta_log", "Delta Lake"), (".hoodie", "Hudi")];
 
 /// Where a row is in its file or table.
 #[derive(Clone, Debug, Default)]
@@ -80,6 +78,7 @@ impl Loader {
             listed.map_err(|error| if names_paths { error.at(shown(path)) } else { error })?;
         }
         let names_files = names_paths || files != paths;
+        let warnings = Vec::from_iter(doubt_files_of_tables(paths));
         Ok(Self {
             files,
             names_files,
@@ -90,7 +89,7 @@ impl Loader {
             pieces: Pieces::default(),
             encoder: Arc::new(encoder),
             options,
-            warnings: Vec::new(),
+            warnings,
             defaulted: Arc::default(),
         })
     }
@@ -244,6 +243,14 @@ fn shown(path: &Path) -> String {
     escape_controls(&path.display().to_string())
 }
 
+/// Single files of a table are not refused, because the caller may have taken them from the table's metadata.
+fn doubt_files_of_tables(paths: &[PathBuf]) -> Option<String> {
+    let mut folders = BTreeSet::new();
+    let mut files = paths.iter().filter(|path| path.is_file() && folders.insert(path.parent()));
+    let (file, (format, _)) = files.find_map(|file| Some((file, table_formats::around(file)?)))?;
+    Some(format!("{} is part of {format} table, so it may have rows that the table has deleted", shown(file)))
+}
+
 fn add_files(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<(), Error> {
     if path == Path::new("-") {
         files.push(path.to_owned());
@@ -260,8 +267,12 @@ fn add_files(path: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<(), 
     if depth == DEPTH_MAX {
         return refuse(format!("folders are nested more than {DEPTH_MAX} deep"));
     }
-    if let Some((_, table)) = TABLE_LOGS.iter().find(|(log, _)| path.join(log).exists()) {
-        return refuse(format!("it holds a {table} table, whose files include deleted rows; export it first"));
+    if let Some(format) = table_formats::of(path) {
+        return refuse(format!("it holds {format} table, whose files include deleted rows; export it first"));
+    }
+    if let Some((format, top)) = (depth == 0 || path.is_symlink()).then(|| table_formats::around(path)).flatten() {
+        let top = shown(&top);
+        return refuse(format!("it is part of {format} table, whose files include deleted rows; export {top} first"));
     }
     let names = path.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
     let mut names: Vec<std::ffi::OsString> = names.map_err(unreadable)?;

@@ -202,3 +202,33 @@ fn an_export_is_what_its_name_says_or_is_refused() {
     let file = written_with(write::plan(Path::new("a.tsv.zst"), None).unwrap(), &sale(), &rows);
     assert_eq!(zstd::decode_all(&file[..]).unwrap(), b"key\tname\tunit_price\tcount\n1\ta\t0.5\t2\n");
 }
+
+#[test]
+fn no_folder_of_a_table_format_is_loaded_and_its_single_files_are_warned_of() {
+    for (marks, format) in [
+        ("_delta_log/0.json", "a Delta Lake table"),
+        (".hoodie/hoodie.properties", "a Hudi table"),
+        ("metadata/v2.metadata.json", "an Iceberg table"),
+        ("metadata/00001-9f.gz.metadata.json", "an Iceberg table"),
+        ("snapshot/LATEST manifest/m schema/schema-0", "a Paimon table"),
+        ("metadata/images.metadata.json", ""),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        for name in marks.split(' ').chain(["data/day=1/part.csv"]) {
+            let file = path("lake/table").join(name);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(&file, if name.ends_with(".csv") { "shop,price\n1,1\n" } else { "" }).unwrap();
+        }
+        std::fs::create_dir(path("links")).unwrap();
+        std::os::unix::fs::symlink(path("lake/table/data/day=1"), path("links/day")).unwrap();
+        for name in ["lake", "lake/table", "lake/table/data", "lake/table/data/day=1", "links", "links/day"] {
+            match load(&[path(name)], payments(), 0) {
+                Err(error) => assert!(!format.is_empty() && error.contains(format), "{name}: {error}"),
+                loaded => assert!(format.is_empty() && loaded == quietly(&[(1, 1)]), "{marks}: {name}"),
+            }
+        }
+        let (rows, warnings) = load(&[path("links/day/part.csv")], payments(), 0).unwrap();
+        assert_eq!((rows.len(), warnings.concat().contains("may have rows")), (1, !format.is_empty()), "{marks}");
+    }
+}
