@@ -59,7 +59,8 @@ impl Encoder {
         let by_column = || columns[..fields.len()].iter().position(|column| column.name == name);
         let Some(position) = fields.iter().position(|field| field.name == name).or_else(by_column) else {
             let known = Vec::from_iter(fields.iter().map(|field| field.name.as_str()));
-            return Err(format!("the message has no field `{name}` for its time; it has {}", known.join(", ")));
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            return Err(format!("the message has no field `{name}` for its time; it has {known}"));
         };
         let field = &fields[position];
         let (offset, unit) = (field.range().start, field.time_unit.unwrap_or(MILLISECOND));

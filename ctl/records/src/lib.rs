@@ -43,6 +43,7 @@ mod layout;
 mod load;
 pub mod names;
 mod number;
+mod offsets;
 mod originals;
 mod pieces;
 pub mod read;

@@ -290,6 +290,14 @@ impl Encoder {
         self.rename(field, "")
     }
 
+    /// Reads no column but that of this time, and leaves the other fields zero.
+    pub fn read_only(&mut self, time: TimeField) {
+        for at in (0..self.layout.fields.len()).filter(|at| at + 1 != time.column()) {
+            self.defaults[at] = Some(vec![0; self.layout.fields[at].kind.bytes()]);
+            self.columns[at + 1] = Column::unread();
+        }
+    }
+
     /// Gives a reserved field this Unix time in the rows from `first` on. Without a unit, it holds milliseconds.
     pub fn set_times(&self, field: &str, time_ms: i64, rows: &mut Rows, first: usize) -> Result<(), Error> {
         let (at, time_ms) = (self.position(field)?, i128::from(time_ms));

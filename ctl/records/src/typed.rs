@@ -18,7 +18,6 @@ pub(crate) fn decimal(digits: impl ToString, scale: i8) -> Cell<'static> {
 }
 
 /// Many writers store text without saying so. A NUL reveals packed numbers that happen to be valid UTF-8.
-#[cfg(any(feature = "arrow", feature = "avro", feature = "protobuf"))]
 pub(crate) fn binary(bytes: &[u8]) -> Cell<'_> {
     str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')).map_or(Cell::Binary, |text| Cell::Text(text.into()))
 }

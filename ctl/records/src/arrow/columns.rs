@@ -13,7 +13,7 @@ use arrow_schema::{DataType, Field, Fields, Schema, TimeUnit};
 use serde_json::Value;
 
 use super::numbers::{Numbers, Times};
-use super::zones::{self, Clock, offsets_column};
+use super::zones::{Clock, offsets_column};
 use super::{intervals, periods};
 use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
@@ -225,7 +225,7 @@ impl Row for Cursor {
         let cells = self.columns.get(column).and_then(Option::as_ref);
         let mut cell = cells.map_or(Cell::Absent, |cells| cells.get(self.passed - 1));
         if let Some(Some(offsets)) = self.offsets.get(column) {
-            zones::restore(&mut cell, &offsets.get(self.passed - 1));
+            crate::offsets::restore(&mut cell, &offsets.get(self.passed - 1));
         }
         Ok(cell)
     }

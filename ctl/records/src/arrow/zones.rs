@@ -11,13 +11,9 @@ use arrow_schema::{DataType, Field};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::calendar::{TimeKind, TimeValue};
 use crate::cell::Cell;
-use crate::decode::View;
-use crate::encode::integer;
 use crate::error::{Error, ErrorKind, excerpt};
-use crate::layout::{self, Kind, Layout};
-use crate::number::Punctuation;
+use crate::layout::{self, Layout};
 use crate::time::Moment;
 
 pub(crate) fn offsets_column(field: &str) -> String {
@@ -35,23 +31,16 @@ pub(super) struct Offsets {
 
 impl Offsets {
     pub fn of(layout: &Layout) -> Vec<Self> {
-        let is_datetime = |kind: &Kind| matches!(kind, Kind::Time(TimeKind::DateTime));
         let new = |field: &layout::Field| {
-            let lengths = (!is_datetime(field.kind.required())).then(Vec::new);
+            let lengths = (!field.is_one_datetime()).then(Vec::new);
             Self { field: field.clone(), values: Vec::new(), lengths }
         };
-        layout.fields.iter().filter(|field| field.kind.contains(is_datetime)).map(new).collect()
+        layout.fields_with_offsets().map(new).collect()
     }
 
     pub fn push(&mut self, row: &[u8]) {
-        fn collect(view: &View<'_>, offsets: &mut Vec<Option<i32>>) {
-            match view {
-                View::Time(TimeValue::DateTime(_, offset_s)) => offsets.push(*offset_s),
-                other => other.parts().iter().for_each(|(_, part)| collect(part, offsets)),
-            }
-        }
         let before = self.values.len();
-        collect(&self.field.kind.view(&row[self.field.range()]), &mut self.values);
+        self.field.collect_offsets(row, &mut self.values);
         match &mut self.lengths {
             Some(lengths) => lengths.push(self.values.len() - before),
             None => self.values.resize(before + 1, None),
@@ -65,30 +54,6 @@ impl Offsets {
             array = Arc::new(ListArray::new(item, OffsetBuffer::from_lengths(lengths.drain(..)), array, None));
         }
         (Field::new(offsets_column(&self.field.name), array.data_type().clone(), true), array)
-    }
-}
-
-/// Gives the times in `cell` their offsets back, if there is one for each.
-pub(super) fn restore(cell: &mut Cell<'_>, offsets: &Cell<'_>) {
-    fn collect<'c>(cell: &'c mut Cell<'_>, places: &mut Vec<&'c mut Option<i32>>) {
-        match cell {
-            Cell::Moment(_, offset_s) => places.push(offset_s),
-            Cell::List(items) => items.iter_mut().for_each(|item| collect(item, places)),
-            Cell::Map(entries) => {
-                entries.iter_mut().flat_map(|(key, value)| [key, value]).for_each(|part| collect(part, places));
-            }
-            _ => {}
-        }
-    }
-    let offsets = if let Cell::List(all) = offsets { &all[..] } else { std::slice::from_ref(offsets) };
-    let mut places = Vec::new();
-    collect(cell, &mut places);
-    if places.len() == offsets.len() {
-        for (place, offset) in places.into_iter().zip(offsets) {
-            let seconds = integer(offset, Punctuation::Plain, None).ok();
-            *place =
-                seconds.map(|(is_west, size)| i32::try_from(size).unwrap_or(i32::MAX) * if is_west { -1 } else { 1 });
-        }
     }
 }
 

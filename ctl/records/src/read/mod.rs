@@ -435,6 +435,7 @@ impl Reader {
         let moment = match &cell {
             _ if cell.is_missing() => return Ok(None),
             Cell::Nanos(nanos) => Some(Moment { nanos: *nanos, offset_s: 0 }),
+            Cell::Moment(nanos, offset_s) => Some(Moment { nanos: *nanos, offset_s: offset_s.unwrap_or(0) }),
             _ => match (self.text(column)?, time::unit(&self.columns[column].name).filter(|_| format.is_none())) {
                 (text, Some(unit)) if text.parse::<i64>().is_ok() => {
                     text.parse().ok().map(|count: i128| Moment { nanos: count * unit, offset_s: 0 })

@@ -5,7 +5,8 @@
 use serde_json::Value;
 
 use crate::cell::Cell;
-use crate::{number, time, typed};
+use crate::time::{self, Moment};
+use crate::{number, typed};
 
 pub(super) const MICRO: i128 = 1_000;
 pub(super) const MILLI: i128 = 1_000_000;
@@ -35,8 +36,12 @@ pub(super) enum Meaning {
 pub(crate) enum Time {
     /// A count of so many nanoseconds.
     Ticks(i128),
-    /// `2026-03-14T09:15:00.5Z`.
+    /// The same from 1970, for a date or for a timestamp without a zone.
+    Local(i128),
+    /// `2026-03-14T09:15:00.5+01:00`.
     Timestamp,
+    /// `2026-03-14T09:15:00.5Z`, although its column has no zone.
+    LocalTimestamp,
     /// `2026-03-14Z`.
     Date,
     /// `09:15:00.5Z`.
@@ -56,9 +61,8 @@ impl Meaning {
                 let scale = &parameters["scale"];
                 Self::Decimal { scale: scale.as_i64().or_else(|| scale.as_str()?.parse().ok()).unwrap_or(0) }
             }
-            ("org.apache.kafka.connect.data", "Date" | "Time" | "Timestamp") | ("io.debezium.time", _) => {
-                Self::Time(Time::of(name)?)
-            }
+            ("org.apache.kafka.connect.data", "Timestamp") => Self::Time(Time::Ticks(MILLI)),
+            ("org.apache.kafka.connect.data", "Date" | "Time") | ("io.debezium.time", _) => Self::Time(Time::of(name)?),
             ("io.debezium.data", "VariableScaleDecimal") => Self::VariableDecimal,
             ("io.debezium.data", "Bits") => Self::Bits,
             _ => return None,
@@ -67,14 +71,18 @@ impl Meaning {
 }
 
 impl Time {
-    /// By the type's name without its package.
+    /// By the name that Debezium gives the type, without its package.
     pub(super) fn of(name: &str) -> Option<Self> {
         Some(match name {
-            "Date" => Self::Ticks(DAY),
-            "Time" | "Timestamp" => Self::Ticks(MILLI),
-            "MicroTime" | "MicroTimestamp" | "MicroDuration" => Self::Ticks(MICRO),
-            "NanoTime" | "NanoTimestamp" | "NanoDuration" => Self::Ticks(1),
-            "ZonedTimestamp" | "IsoTimestamp" => Self::Timestamp,
+            "Date" => Self::Local(DAY),
+            "Timestamp" => Self::Local(MILLI),
+            "MicroTimestamp" => Self::Local(MICRO),
+            "NanoTimestamp" => Self::Local(1),
+            "Time" => Self::Ticks(MILLI),
+            "MicroTime" | "MicroDuration" => Self::Ticks(MICRO),
+            "NanoTime" | "NanoDuration" => Self::Ticks(1),
+            "ZonedTimestamp" => Self::Timestamp,
+            "IsoTimestamp" => Self::LocalTimestamp,
             "IsoDate" => Self::Date,
             "ZonedTime" | "IsoTime" => Self::OfDay,
             "Interval" => Self::Interval,
@@ -87,20 +95,49 @@ impl Time {
     /// For a field with a unit of time. Any other field takes the number or the text as it is.
     pub(super) fn read(self, cell: Cell<'_>) -> Cell<'_> {
         let nanos = match (self, &cell) {
-            (Self::Ticks(unit), Cell::Int(count)) => count.checked_mul(unit),
+            (Self::Ticks(unit) | Self::Local(unit), Cell::Int(count)) => count.checked_mul(unit),
             // Early releases of Debezium wrote durations as doubles.
-            (Self::Ticks(unit), Cell::Float(count)) => count.is_finite().then(|| (count * unit as f64) as i128),
-            (Self::Ticks(unit), Cell::Text(count)) => billionths(count, unit),
-            (Self::Timestamp, Cell::Text(text)) => time::nanos(text),
+            (Self::Ticks(unit) | Self::Local(unit), Cell::Float(count)) => {
+                count.is_finite().then(|| (count * unit as f64) as i128)
+            }
+            (Self::Ticks(unit) | Self::Local(unit), Cell::Text(count)) => billionths(count, unit),
+            (Self::Timestamp | Self::LocalTimestamp, Cell::Text(text)) => time::nanos(text),
             (Self::Date, Cell::Text(text)) => time::nanos(text.trim_end_matches('Z')),
             (Self::OfDay, Cell::Text(text)) => time::nanos(&format!("1970-01-01T{text}")).map(|it| it.rem_euclid(DAY)),
             (Self::Interval, Cell::Text(text)) => interval(text),
             (Self::Structured, Cell::Nested(parts)) => structured(parts),
             _ => None,
         };
-        nanos.map_or(cell, Cell::Nanos)
+        let Some(nanos) = nanos else { return cell };
+        match (self, &cell) {
+            (Self::Local(_) | Self::LocalTimestamp | Self::Date, _) => Cell::Moment(nanos, None),
+            (Self::Timestamp, Cell::Text(text)) => zoned(nanos, Moment::parse(text, None).map_or(0, |it| it.offset_s)),
+            (Self::Structured, Cell::Nested(parts)) if parts.get("year").is_some() => {
+                match parts["offsetSeconds"].as_i64().and_then(|offset_s| offset_s.try_into().ok()) {
+                    Some(offset_s) => zoned(nanos, offset_s),
+                    None => Cell::Moment(nanos, None),
+                }
+            }
+            _ => Cell::Nanos(nanos),
+        }
     }
 }
+
+/// An instant that was written with this offset from UTC.
+pub(super) fn zoned(nanos: i128, offset_s: i32) -> Cell<'static> {
+    if offset_s == 0 { Cell::Nanos(nanos) } else { Cell::Moment(nanos, Some(offset_s)) }
+}
+
+/// Whether a record of this name is the row of a table, as Debezium names it: `shop.public.orders.Value`.
+///
+/// Connect's own `Timestamp` is an instant. But Debezium uses it only for columns without a zone.
+pub(super) fn is_debezium_row(name: &str) -> bool {
+    name.strip_suffix(".Value").is_some_and(|table| table.contains('.'))
+}
+
+/// The name of Connect's own timestamp, and that of Debezium's, which has the same unit.
+pub(super) const CONNECT_TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
+pub(super) const DEBEZIUM_TIMESTAMP: &str = "io.debezium.time.Timestamp";
 
 /// Nanoseconds in a count of units, which may have a fraction.
 fn billionths(count: &str, unit: i128) -> Option<i128> {

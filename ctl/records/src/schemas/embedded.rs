@@ -13,7 +13,7 @@ use crate::cell::Cell;
 use crate::error::{Error, ErrorKind};
 use crate::read::Column;
 use crate::rows::Row;
-use crate::{Key, Keys, json, names, time};
+use crate::{Key, Keys, json, names, time, typed};
 
 /// The types of the columns in the current record, if that has a schema.
 #[derive(Clone, Debug, Default)]
@@ -60,6 +60,19 @@ fn find<'a>(schema: &'a Value, name: &str) -> Option<&'a Value> {
     })
 }
 
+/// Gives the timestamps in [Debezium's rows](connect::is_debezium_row) the name that says what they are.
+fn mark_local_timestamps(schema: &mut Value, is_in_row: bool) {
+    let is_in_row = is_in_row || schema["name"].as_str().is_some_and(connect::is_debezium_row);
+    if is_in_row && schema["name"] == connect::CONNECT_TIMESTAMP {
+        schema["name"] = connect::DEBEZIUM_TIMESTAMP.into();
+    }
+    match schema {
+        Value::Array(parts) => parts.iter_mut().for_each(|part| mark_local_timestamps(part, is_in_row)),
+        Value::Object(parts) => parts.values_mut().for_each(|part| mark_local_timestamps(part, is_in_row)),
+        _ => {}
+    }
+}
+
 impl Embedded {
     /// The text of the object in which the columns lie. Every call must have the same columns.
     #[inline]
@@ -79,7 +92,8 @@ impl Embedded {
     }
 
     fn learn(&mut self, text: &str, columns: &[Column]) {
-        let schema: Value = serde_json::from_str(text).unwrap_or_default();
+        let mut schema: Value = serde_json::from_str(text).unwrap_or_default();
+        mark_local_timestamps(&mut schema, false);
         self.name = schema["name"].as_str().map(str::to_owned);
         let is_outer = |column: &Column| {
             let first = column.name.split('.').next().unwrap_or_default();
@@ -109,7 +123,14 @@ impl Embedded {
 fn convert<'a>(schema: &Value, cell: Cell<'a>, is_time: bool) -> Cell<'a> {
     let meaning = schema["name"].as_str().and_then(|name| Meaning::of(name, &schema["parameters"]));
     let bytes = |text: &str| BASE64_STANDARD.decode(text).ok();
-    let item = |item: Cell<'_>| convert(&schema["items"], item, is_time).into_owned();
+    let inner = |part: &str, cell: Cell<'_>| convert(&schema[part], cell, is_time).into_owned();
+    let item = |item: Cell<'_>| match item.opened() {
+        // A map whose keys are not texts is a list of pairs.
+        Cell::List(pair) if pair.len() == 2 && schema["type"] == "map" => {
+            Cell::List(["keys", "values"].into_iter().zip(pair).map(|(part, cell)| inner(part, cell)).collect())
+        }
+        _ => inner("items", item.borrowed()),
+    };
     let converted = match (meaning, &cell) {
         (Some(Meaning::Time(time)), _) if is_time => return time.read(cell),
         (Some(Meaning::Decimal { scale }), Cell::Text(text)) => {
@@ -123,13 +144,19 @@ fn convert<'a>(schema: &Value, cell: Cell<'a>, is_time: bool) -> Cell<'a> {
             parts.map(|(digits, scale)| connect::decimal(&digits, scale))
         }
         (Some(Meaning::Bits), Cell::Text(text)) => bytes(text).map(|bytes| connect::bits(&bytes)),
+        (None, Cell::Text(text)) if schema["type"] == "bytes" => bytes(text).map(|it| typed::binary(&it).into_owned()),
         (None, Cell::List(items)) => Some(Cell::List(items.iter().map(Cell::borrowed).map(item).collect())),
         (None, Cell::Nested(value)) => match &**value {
             Value::Array(items) => Some(Cell::List(items.iter().map(Cell::of_json).map(item).collect())),
+            Value::Object(entries) if schema["type"] == "map" => {
+                let entry =
+                    |(key, it): (&String, _)| (Cell::Text(key.clone().into()), inner("values", Cell::of_json(it)));
+                Some(Cell::Map(entries.iter().map(entry).collect()))
+            }
             Value::Object(members) => {
                 let member = |(name, value): (&String, &Value)| {
                     let schema = find(schema, name).unwrap_or(&Value::Null);
-                    let cell = convert(schema, Cell::of_json(value), time::unit(name).is_some());
+                    let cell = convert(schema, Cell::of_json(value), is_time || time::unit(name).is_some());
                     (name.clone(), connect::member(name, cell))
                 };
                 Some(Cell::Nested(Cow::Owned(members.iter().map(member).collect::<Map<_, _>>().into())))
@@ -180,6 +207,7 @@ pub fn json_key(keys: &Keys, text: &str) -> Result<Key, Error> {
     match convert(schema, Cell::of_json(value), false) {
         Cell::Text(text) => Ok(keys.read(&text)?),
         cell @ (Cell::Int(_) | Cell::Decimal(_)) => keys.read_cell(&cell),
+        Cell::Binary => keys.read_cell(&Cell::Binary),
         _ => Err(Error::new(ErrorKind::Value, "it is not a JSON string or integer, or an object with one such member")),
     }
 }

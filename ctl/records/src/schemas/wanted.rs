@@ -4,7 +4,7 @@ use super::invalid;
 use crate::error::Error;
 use crate::layout::Kind;
 use crate::read::Column;
-use crate::{Encoder, names};
+use crate::{Encoder, names, offsets};
 
 /// Records nested deeper are not looked into.
 const DEPTH_MAX: usize = 16;
@@ -43,6 +43,12 @@ impl<'a> Wanted<'a> {
     /// Whether the column's field has a unit of time.
     pub(super) fn is_time(&self, column: usize) -> bool {
         self.columns.is_some_and(|columns| columns[column].is_time)
+    }
+
+    /// The columns whose fields have a `datetime`, each with the name that a sink's schema has for its offsets.
+    pub(super) fn offset_names(&self) -> impl Iterator<Item = (usize, String)> {
+        let columns = self.columns.into_iter().flatten().enumerate();
+        columns.filter(|(_, column)| column.has_zones).map(|(at, column)| (at, offsets::schema_name(&column.name)))
     }
 
     /// Whether such a field takes the value of this name.

@@ -155,6 +155,13 @@ impl<'a> Input<'a> {
                 })?;
                 Cell::Map(entries)
             }
+            // JSON would keep neither the types of its times nor their order.
+            Type::Record(fields) if is_time => {
+                self.count(fields.len() as u64, depth)?;
+                let members =
+                    fields.iter().map(|it| Ok((Cell::Text((&it.name).into()), self.value(it.ty, depth + 1, true)?)));
+                Cell::Map(members.collect::<Result<_, Error>>()?)
+            }
             Type::Record(fields) => {
                 self.count(fields.len() as u64, depth)?;
                 let members = fields.iter().map(|it| {
@@ -172,6 +179,7 @@ impl<'a> Input<'a> {
         };
         let table = self.table;
         Ok(match (logical, &table[inner]) {
+            (Logical::Local(unit), Type::Int) => Cell::Moment(self.int()? * unit, None),
             (Logical::Local(unit), _) => Cell::Moment(i128::from(self.long()?) * unit, None),
             (Logical::Ticks(unit), Type::Int) => Cell::Nanos(self.int()? * unit),
             (Logical::Ticks(unit), _) => Cell::Nanos(i128::from(self.long()?) * unit),

@@ -18,11 +18,14 @@ pub(crate) fn describe(message: &str, layout: &Layout, earlier: &[&str]) -> Outl
     let parse = |text: &&str| serde_json::from_str::<Value>(text).unwrap_or_default();
     let versions = Vec::from_iter(earlier.iter().map(parse));
     let own = Vec::from_iter(versions.iter().filter(|it| it["namespace"] == NAMESPACE));
-    let holds = |version: &Value| {
-        version["namespace"] == NAMESPACE && bare(&record(&name, &name, &fields, &[version])) == bare(version)
+    let whole = |earlier: &[&Value]| {
+        let mut schema = record(&name, &name, &fields, earlier);
+        schema["fields"].as_array_mut().into_iter().for_each(|fields| fields.extend(offset_fields(layout)));
+        schema
     };
+    let holds = |version: &Value| version["namespace"] == NAMESPACE && bare(&whole(&[version])) == bare(version);
     let text = versions.iter().position(holds).map(|at| earlier[at].to_owned()).unwrap_or_else(|| {
-        let mut schema = record(&name, &name, &fields, &own);
+        let mut schema = whole(&own);
         schema["namespace"] = NAMESPACE.into();
         let others = own.iter().filter_map(|it| it["name"].as_str()).filter(|other| *other != name);
         let aliases = BTreeSet::from_iter(others);
@@ -32,6 +35,14 @@ pub(crate) fn describe(message: &str, layout: &Layout, earlier: &[&str]) -> Outl
         schema.to_string()
     });
     Outline { text, message: format!("{NAMESPACE}.{name}") }
+}
+
+/// A timestamp is in UTC, so a further field has its offset, or null if it is naive. The records of versions without that count as UTC.
+fn offset_fields(layout: &Layout) -> impl Iterator<Item = Value> {
+    layout.fields_with_offsets().zip(layout.offset_names()).map(|(field, name)| match field.is_one_datetime() {
+        true => json!({ "name": name, "default": 0, "type": ["int", "null"] }),
+        false => json!({ "name": name, "default": [], "type": { "type": "array", "items": ["int", "null"] } }),
+    })
 }
 
 /// Without what does not bear on a writer. Fields are found by name, so their order does not either.

@@ -6,12 +6,15 @@ use super::types::{Field, Id, Logical, Type};
 use super::{Input, Types};
 use crate::cell::Cell;
 use crate::error::Error;
+use crate::offsets::restore;
 use crate::schemas::wanted::{LEAVES_MAX, join};
 use crate::schemas::{Projection, Wanted, invalid};
 
 enum Step {
     /// A value, its place among the names, and the columns that take it, each with whether its field has a unit of time.
     Leaf(Id, usize, Vec<(usize, bool)>),
+    /// The offsets of the times that these columns have taken from an earlier field.
+    Offsets(Id, Vec<usize>),
     Record(Vec<Step>),
     /// Fields of the same name in different branches are one column.
     Union(Vec<Step>),
@@ -77,13 +80,20 @@ impl<'a> Planner<'a> {
 }
 
 impl Step {
-    fn bind(&mut self, places: &[Option<usize>], wanted: &Wanted<'_>) {
+    fn bind(&mut self, names: &[String], places: &[Option<usize>], wanted: &Wanted<'_>) {
         match self {
-            Self::Leaf(_, place, columns) => {
+            Self::Leaf(id, place, columns) => {
                 let own = (0..places.len()).filter(|at| places[*at] == Some(*place));
                 columns.extend(own.map(|at| (at, wanted.is_time(at))));
+                let times = Vec::from_iter(wanted.offset_names().filter(|it| it.1 == names[*place]).map(|it| it.0));
+                if columns.is_empty() && !times.is_empty() {
+                    *self = Self::Offsets(*id, times);
+                }
             }
-            Self::Record(steps) | Self::Union(steps) => steps.iter_mut().for_each(|step| step.bind(places, wanted)),
+            Self::Offsets(..) => {}
+            Self::Record(steps) | Self::Union(steps) => {
+                steps.iter_mut().for_each(|step| step.bind(names, places, wanted))
+            }
         }
     }
 
@@ -97,6 +107,11 @@ impl Step {
                     input.value(*id, 0, *is_time).map(|value| cells[*column] = value)
                 })
             }
+            Self::Offsets(id, columns) => {
+                let offsets = input.value(*id, 0, false)?;
+                columns.iter().for_each(|column| restore(&mut cells[*column], &offsets));
+                Ok(())
+            }
             Self::Record(steps) => steps.iter().try_for_each(|step| step.read(input, cells)),
             Self::Union(steps) => input.choice(steps)?.read(input, cells),
         }
@@ -108,7 +123,7 @@ impl Plan {
         let mut planner = Planner { table: &types.table, wanted, names: Vec::new(), steps: 0 };
         let mut root = planner.step(types.root, "", 0)?;
         let places = wanted.bind(&planner.names)?;
-        root.bind(&places, wanted);
+        root.bind(&planner.names, &places, wanted);
         Ok(Self { table: types.table.clone(), root, names: planner.names, places })
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use serde_json::Value;
 
 use crate::error::{Error, excerpt};
-use crate::schemas::connect::{DAY, MICRO, MILLI, Meaning, Time};
+use crate::schemas::connect::{self, DAY, MICRO, MILLI, Meaning, Time};
 use crate::schemas::invalid;
 
 /// A place in the table.
@@ -43,7 +43,7 @@ pub(crate) struct Field {
 pub(crate) enum Logical {
     /// One of Avro's own times, in units of so many nanoseconds.
     Ticks(i128),
-    /// The same for a timestamp without a zone.
+    /// The same for a date, or for a timestamp without a zone.
     Local(i128),
     /// One of Connect's, which is a time only to a field with a unit.
     Time(Time),
@@ -86,6 +86,8 @@ struct Parser {
     named: Names,
     /// Names that were used before their definition, and still lack one.
     undefined: BTreeSet<String>,
+    /// Whether it is inside one of [Debezium's rows](connect::is_debezium_row).
+    is_in_row: bool,
 }
 
 /// The places of the named types.
@@ -201,11 +203,13 @@ impl Parser {
                 Type::Bytes(Some(size.ok_or_else(|| lacks(schema, "size"))?))
             }
             _ => {
-                let mut fields = Vec::new();
+                let (mut fields, was_in_row) = (Vec::new(), self.is_in_row);
+                self.is_in_row |= connect::is_debezium_row(&name);
                 for field in list("fields")? {
                     let (name, default) = (name_of(field)?, field.get("default").cloned());
                     fields.push(Field { name, ty: self.inner(field, "type", namespace)?, default });
                 }
+                self.is_in_row = was_in_row;
                 Type::Record(fields)
             }
         };
@@ -228,7 +232,7 @@ impl Parser {
         };
         let unit = own.map(|name| name.strip_prefix("local-").unwrap_or(name));
         let logical = match (&ty, unit, meaning) {
-            (Type::Int, Some("date"), _) => Logical::Ticks(DAY),
+            (Type::Int, Some("date"), _) => Logical::Local(DAY),
             (Type::Int, Some("time-millis"), _) | (Type::Long, Some("timestamp-millis"), _) => Logical::Ticks(MILLI),
             (Type::Long, Some("time-micros" | "timestamp-micros"), _) => Logical::Ticks(MICRO),
             (Type::Long, Some("timestamp-nanos"), _) => Logical::Ticks(1),
@@ -245,8 +249,10 @@ impl Parser {
             (Type::Int | Type::Long | Type::Double | Type::String, _, Some(Meaning::Time(time))) => Logical::Time(time),
             _ => return ty,
         };
+        let is_local = self.is_in_row && connects == connect::CONNECT_TIMESTAMP;
         let logical = match logical {
-            Logical::Ticks(nanos) if unit != own => Logical::Local(nanos),
+            Logical::Ticks(nanos) if unit != own || is_local => Logical::Local(nanos),
+            Logical::Time(Time::Ticks(nanos)) if is_local => Logical::Time(Time::Local(nanos)),
             other => other,
         };
         Type::Logical(logical, self.add(ty), own.unwrap_or(connects).to_owned())

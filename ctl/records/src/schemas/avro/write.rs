@@ -172,10 +172,11 @@ impl Writer<'_> {
 
     fn logical(&mut self, logical: Logical, inner: &Type, value: &Value, unit: Option<i128>) -> Option<()> {
         match (logical, inner) {
-            (Logical::Ticks(nanos) | Logical::Local(nanos) | Logical::Time(Time::Ticks(nanos)), _) => {
-                self.scalar(inner, &ticks::<i64>(value, unit, nanos)?.into(), None)
-            }
-            (Logical::Time(Time::Timestamp), _) if unit.is_some() && value.is_number() => {
+            (
+                Logical::Ticks(nanos) | Logical::Local(nanos) | Logical::Time(Time::Ticks(nanos) | Time::Local(nanos)),
+                _,
+            ) => self.scalar(inner, &ticks::<i64>(value, unit, nanos)?.into(), None),
+            (Logical::Time(Time::Timestamp | Time::LocalTimestamp), _) if unit.is_some() && value.is_number() => {
                 let at = jiff::Timestamp::from_nanosecond(ticks(value, unit, 1)?).ok()?;
                 self.binary(None, at.to_string().as_bytes())
             }

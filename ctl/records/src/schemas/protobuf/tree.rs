@@ -116,7 +116,7 @@ fn whole(message: &DynamicMessage, symbols: &Symbols) -> Result<Cell<'static>, E
     Ok(match (Known::of(&descriptor), &fields[..]) {
         (Some(Known::Time), _) => Cell::Nanos(i128::from(int(1)) * SECOND + i128::from(int(2))),
         (Some(Known::TimeOfDay), _) => Cell::Nanos(clock(1)),
-        (Some(Known::Date), _) => Cell::Nanos(date()?),
+        (Some(Known::Date), _) => Cell::Moment(date()?, None),
         (Some(Known::DateTime), [.., offset, zone]) => {
             let zone = leaf(message, std::slice::from_ref(zone), symbols)?.into_json();
             if zone["id"].as_str().is_some_and(|id| !["UTC", "Etc/UTC"].contains(&id)) {
@@ -125,8 +125,12 @@ fn whole(message: &DynamicMessage, symbols: &Symbols) -> Result<Cell<'static>, E
                     "a DateTime needs its offset from UTC instead of a named zone",
                 ));
             }
-            let offset = leaf(message, std::slice::from_ref(offset), symbols)?;
-            Cell::Nanos(date()? + clock(4) - if let Cell::Nanos(offset) = offset { offset } else { 0 })
+            let local = date()? + clock(4);
+            match leaf(message, std::slice::from_ref(offset), symbols)? {
+                Cell::Nanos(offset) => connect::zoned(local - offset, (offset / SECOND).try_into().unwrap_or(i32::MAX)),
+                _ if zone.is_object() => Cell::Nanos(local),
+                _ => Cell::Moment(local, None),
+            }
         }
         (Some(Known::VariableDecimal), _) => part(2).as_bytes().map_or(Cell::Binary, |it| connect::decimal(it, int(1))),
         (Some(Known::PackedDecimal), _) => {

@@ -10,7 +10,9 @@ fn round_trip(schema: &Schema, message: Option<&str>, layout: &Layout, rows: &[V
     let (columns, mut read) = (BTreeMap::new(), Rows::new());
     for row in rows {
         let (fields, mut record) = (row.as_object().unwrap(), Vec::new());
-        let output = Output { fields, extras: fields, columns: &columns, is_outline: message.is_some() };
+        let offsets = layout.offsets(&layout.encode(row).unwrap()).unwrap();
+        let extras = &layout.offset_names().into_iter().zip(offsets).collect();
+        let output = Output { fields, extras, columns: &columns, is_outline: message.is_some() };
         writer.write(&output, &mut record).unwrap();
         decoder.decode(&encoder, &record, &mut read).unwrap();
     }
@@ -27,6 +29,17 @@ fn a_generated_schema_holds_every_value_and_is_generated_once() {
         assert_eq!(language.describe("Visit", &layout, &[&outline.text]).unwrap(), outline);
     }
     apache_avro::Schema::parse_str(&Language::Avro.describe("Visit", &layout, &[]).unwrap().text).unwrap();
+}
+
+#[test]
+fn a_generated_avro_schema_keeps_each_offset_and_tells_naive_times() {
+    let (layout, [mut row, _]) = samples();
+    let (naive, east) = ("2026-03-14T09:15:00", "2026-03-14T09:15:00+05:30");
+    (row["outer.at"], row["place"]["at"]) = (naive.into(), east.into());
+    (row["seen"][0]["value"], row["seen"][1]["value"]) = (east.into(), naive.into());
+    let outline = Language::Avro.describe("Visit", &layout, &[]).unwrap();
+    let (schema, rows) = (Schema::parse(Language::Avro, &outline.text, &[]).unwrap(), [row]);
+    assert_eq!(round_trip(&schema, Some(&outline.message), &layout, &rows), rows);
 }
 
 #[test]

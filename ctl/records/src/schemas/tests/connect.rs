@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::JsonEncoder;
+use crate::calendar::TimeKind;
 
 const MODES: [&str; 5] = ["adaptive", "connect", "isostring", "nanoseconds", "structured"];
 const LONG: Kind = Kind::Number(Scalar::I64);
@@ -249,4 +250,74 @@ fn a_path_counts_the_messages_of_the_text() {
         parse("repeated MEntry m = 1; message MEntry { option map_entry = true; string key = 1; string value = 2; }");
     assert_eq!(spelt.path_of(Some("B")), Ok(vec![0, 1]));
     assert!(spelt.decoder(&[0, 0], &encoder).is_err() && spelt.decoder(&[0, 1], &encoder).is_ok());
+}
+
+#[test]
+fn a_column_without_a_zone_gives_a_naive_datetime_in_every_mode_and_format() {
+    let [datetime, date, duration] = [TimeKind::DateTime, TimeKind::Date, TimeKind::Duration].map(Kind::Time);
+    let optional = Kind::Optional { value: Box::new(datetime.clone()), bytes: 24 };
+    for (column, kind, expected) in [
+        ("short_created", &datetime, json!("1969-12-31T23:59:58.250000")),
+        ("stamps", &list(datetime.clone()), json!(["2026-01-01T00:00:01"])),
+        ("zoned", &datetime, json!("2026-01-01T00:00:00.123456+00:00")),
+        ("day", &datetime, json!("2026-01-02T00:00:00")),
+        ("day", &date, json!("2026-01-02")),
+        ("short_clock", &duration, json!("PT1H2M3.456S")),
+        ("wait", &duration, json!("PT778H29M56.5S")),
+        ("absent", &optional, Value::Null),
+    ] {
+        for mode in MODES {
+            assert_eq!(take_captured(mode, "it", kind, column), expected, "{mode}: {column}");
+        }
+    }
+}
+
+/// A record of Connect's JSON converter, whose one field `it` has this schema and value.
+fn converted(record: &str, mut field: Value, value: &Value) -> String {
+    field["field"] = "it".into();
+    json!({ "schema": { "type": "struct", "name": record, "fields": [field] }, "payload": { "it": value } }).to_string()
+}
+
+#[test]
+fn connects_own_types_keep_their_meaning_also_inside_maps_and_records() {
+    let (word, datetime) = (Kind::Text { capacity: 8 }, Kind::Time(TimeKind::DateTime));
+    let pair = |key: &Kind, value: &Kind| Kind::Struct(layout(&[("key", key.clone()), ("value", value.clone())]));
+    let dict = |key, value| Kind::Dict(Box::new(list(pair(key, value))));
+    let (bytes, instant) = (json!({ "type": "bytes" }), json!({ "name": "org.apache.kafka.connect.data.Timestamp" }));
+    let decimal =
+        json!({ "type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": { "scale": "2" } });
+    let map = |keys: &Value, values: &Value| json!({ "type": "map", "keys": keys, "values": values });
+    let member = json!({ "field": "at", "name": "io.debezium.time.MicroTimestamp" });
+    let zoned = json!({ "name": "io.debezium.time.ZonedTimestamp" });
+    for (schema, value, kind, expected) in [
+        (bytes.clone(), json!("YWJj"), word.clone(), json!("abc")),
+        (json!({ "type": "string" }), json!("YWJj"), word.clone(), json!("YWJj")),
+        (json!({ "type": "array", "items": bytes }), json!(["YWJj"]), list(word.clone()), json!(["abc"])),
+        (instant.clone(), json!(1000), datetime.clone(), json!("1970-01-01T00:00:01+00:00")),
+        (zoned, json!("2026-03-14T09:15:00+05:30"), datetime.clone(), json!("2026-03-14T09:15:00+05:30")),
+        (
+            map(&json!({}), &decimal),
+            json!({ "a": "MQ==" }),
+            dict(&word, &DOUBLE),
+            json!([{ "key": "a", "value": 0.49 }]),
+        ),
+        (
+            map(&bytes, &instant),
+            json!([["YWJj", 1000]]),
+            dict(&word, &datetime),
+            json!([{ "key": "abc", "value": "1970-01-01T00:00:01+00:00" }]),
+        ),
+        (
+            json!({ "type": "array", "items": { "fields": [member] } }),
+            json!([{ "at": 5 }]),
+            list(Kind::Struct(layout(&[("at", datetime.clone())]))),
+            json!([{ "at": "1970-01-01T00:00:00.000005" }]),
+        ),
+    ] {
+        assert_eq!(take("it", &kind, "it", text(&converted("orders", schema, &value))), expected, "{value}");
+    }
+    let refusal = take("it", &word, "it", text(&converted("orders", bytes.clone(), &json!("/wA="))));
+    assert!(refusal.as_str().is_some_and(|it| it.contains("binary data")), "{refusal}");
+    let keys = Keys::new(KeyForm::Auto, "t");
+    assert_eq!(json_key(&keys, &converted("orders", bytes, &json!("YWJj"))).unwrap(), keys.read("abc").unwrap());
 }
