@@ -152,6 +152,8 @@ struct Buffered<B> {
     batch: Arc<B>,
     /// The time of each row.
     times: Vec<u64>,
+    /// The rows without a time that wait with them.
+    untimed_rows: usize,
     /// The clock at the first plan that had it.
     arrived_ms: Option<u64>,
 }
@@ -162,6 +164,8 @@ struct Partition<B> {
     batches: VecDeque<Buffered<B>>,
     /// The index of the head in the first batch.
     head: usize,
+    /// The sum of the batches' rows without a time.
+    untimed_rows: usize,
     supply: Supply,
     /// The watermark that must be broadcast before the head, if the head blocks the partition.
     blocked_until: Option<u64>,
@@ -172,6 +176,8 @@ struct Partition<B> {
     /// The time of the last row that was on time.
     previous_ms: Option<u64>,
     has_had_rows: bool,
+    /// The time that records without a row have reached behind its last row.
+    passed_ms: Option<u64>,
     /// Since when all its rows have come from wrong clocks, and whether that has lasted for the idle timeout.
     astray_since_ms: Option<u64>,
     is_astray: bool,
@@ -185,12 +191,14 @@ impl<B> Partition<B> {
         Self {
             batches: VecDeque::new(),
             head: 0,
+            untimed_rows: 0,
             supply: Supply::More,
             blocked_until: None,
             trial: None,
             wild_run: (0, 0),
             previous_ms: None,
             has_had_rows: false,
+            passed_ms: None,
             astray_since_ms: None,
             is_astray: false,
             returned_rows: 0,
@@ -207,17 +215,23 @@ impl<B> Partition<B> {
         self.batches.is_empty() && (self.supply == Supply::Idle || (self.supply == Supply::Quiet && self.is_astray))
     }
 
+    /// Whether rows without a time fill the memory. They say nothing about the head, so it waits for no further rows.
+    fn is_crowded(&self, is_full: bool) -> bool {
+        is_full && self.untimed_rows >= LOOKAHEAD_ROWS_MIN / 2
+    }
+
     /// Whether the head is far ahead, and later rows may still show that it is wild.
     fn is_in_far_doubt(&self) -> bool {
         self.blocked_until.is_some() && self.trial.as_ref().is_some_and(Trial::is_far)
     }
 
     /// Whether the head, which lies inside this doubted leap, is only a straggler. If not, the partition waits for more rows or halts.
-    fn is_straggling(&mut self, leap: &Range<u64>) -> bool {
+    fn is_straggling(&mut self, leap: &Range<u64>, is_full: bool) -> bool {
         let next = self.batches.iter().flat_map(|it| &it.times).skip(self.head).take(VOTERS);
         let (count, inside) = next.fold((0, 0), |(all, inside), it| (all + 1, inside + usize::from(leap.contains(it))));
         self.halt = (self.returned_rows + inside >= RETURN_ROWS).then(|| Halt(leap.clone()));
-        let awaits_rows = inside == count && matches!(self.supply, Supply::More | Supply::Quiet);
+        let awaits_rows =
+            inside == count && matches!(self.supply, Supply::More | Supply::Quiet) && !self.is_crowded(is_full);
         let is_straggling = self.halt.is_none() && !awaits_rows;
         self.returned_rows += usize::from(is_straggling);
         is_straggling
@@ -240,7 +254,9 @@ impl<B> Partition<B> {
         let mut unheard = self.batches.iter().flat_map(|it| &it.times).skip(self.head + 1 + trial.heard());
         let verdict = unheard.find_map(|time| trial.hear(*time)).unwrap_or_else(|| {
             let arrived_ms = self.batches.front().and_then(|it| it.arrived_ms).unwrap_or(0);
-            trial.close(scene, self.supply, scene.now_ms.saturating_sub(arrived_ms))
+            let is_cut_short = self.supply == Supply::More && self.is_crowded(scene.is_full);
+            let supply = if is_cut_short { Supply::Quiet } else { self.supply };
+            trial.close(scene, supply, scene.now_ms.saturating_sub(arrived_ms))
         });
         match verdict {
             // Otherwise each row of the run would have all that follow it heard again.
@@ -366,7 +382,7 @@ impl<B> Pacer<B> {
 
     /// The partitions that do not hold the watermark back.
     pub fn idle(&self) -> impl Iterator<Item = usize> {
-        self.partitions.iter().enumerate().filter(|(_, it)| it.is_idle()).map(|(at, _)| at)
+        self.partitions.iter().enumerate().filter(|(_, it)| it.is_idle() && !self.is_behind(it)).map(|(at, _)| at)
     }
 
     fn is_full(&self) -> bool {
@@ -390,12 +406,18 @@ impl<B> Pacer<B> {
 
     /// Appends a batch to a partition. `times` has the event time of each row.
     pub fn push(&mut self, partition: usize, batch: B, times: Vec<u64>) {
+        self.push_with_untimed(partition, batch, times, 0);
+    }
+
+    /// The same for a batch that also has so many rows without a time. Those get no step, but count towards the bound on memory.
+    pub fn push_with_untimed(&mut self, partition: usize, batch: B, times: Vec<u64>, untimed_rows: usize) {
         let partition = &mut self.partitions[partition];
-        self.held_rows += times.len() + BATCH_EXTRA_ROWS;
+        self.held_rows += times.len() + untimed_rows + BATCH_EXTRA_ROWS;
+        partition.untimed_rows += untimed_rows;
         self.latest_ms = self.latest_ms.max(times.iter().copied().max());
         partition.has_had_rows |= !times.is_empty();
         partition.blocked_until = partition.blocked_until.filter(|_| partition.trial.is_none());
-        partition.batches.push_back(Buffered { batch: Arc::new(batch), times, arrived_ms: None });
+        partition.batches.push_back(Buffered { batch: Arc::new(batch), times, untimed_rows, arrived_ms: None });
     }
 
     /// Records that an earlier session has read rows of this partition.
@@ -408,11 +430,29 @@ impl<B> Pacer<B> {
         self.partitions[partition].supply = supply;
     }
 
+    /// Records the time of the records that follow a partition's last row and give no row, while such records come.
+    ///
+    /// They never advance the watermark. But they show that the partition is not idle, and that it has not followed a jump.
+    pub fn set_passed(&mut self, partition: usize, time_ms: Option<u64>) {
+        self.partitions[partition].passed_ms = time_ms;
+    }
+
+    /// Whether such records of a partition are behind the next watermark, so that its next row would be late.
+    fn is_behind(&self, partition: &Partition<B>) -> bool {
+        let Some(passed_ms) = partition.passed_ms else { return false };
+        let Some(next_ms) = self.partitions.iter().filter_map(|it| it.blocked_until).min() else { return false };
+        // A time that is late already, or far off, is of another clock.
+        let is_near = passed_ms >= self.watermark_ms.max(next_ms.saturating_sub(FAR_MS));
+        let doubts_jump = partition.trial.is_some() && !self.is_full() && passed_ms < next_ms;
+        is_near && (doubts_jump || (partition.is_idle() && self.rule.watermark_of(passed_ms) < next_ms))
+    }
+
     /// A partition that holds the watermark back while another one is blocked.
     #[must_use]
     pub fn slowest(&self) -> Option<usize> {
         let is_any_blocked = self.partitions.iter().any(|it| it.blocked_until.is_some());
-        self.partitions.iter().position(|it| is_any_blocked && it.blocked_until.is_none() && it.is_active())
+        let holds = |it: &Partition<B>| (it.blocked_until.is_none() && it.is_active()) || self.is_behind(it);
+        self.partitions.iter().position(|it| is_any_blocked && holds(it))
     }
 
     /// A partition that has leapt far, and waits for the others to follow: they are idle, or its own later rows do not fit in memory.
@@ -465,6 +505,9 @@ impl<B> Pacer<B> {
             if passes_idle && (!is_settled(&first.batch) || self.lone_leaper().is_some()) {
                 return steps;
             }
+            if self.partitions.iter().any(|it| self.is_behind(it)) {
+                return steps;
+            }
             let doubt = lowest.trial.as_ref().and_then(|trial| trial.doubt(self.watermark_ms));
             if let Some(doubts) = &mut self.doubts {
                 doubts.retain(|it| next.saturating_sub(it.end) / OUTLAST < it.end - it.start);
@@ -492,14 +535,15 @@ impl<B> Pacer<B> {
         while let Some(first) = partition.batches.front().filter(|_| partition.blocked_until.is_none()) {
             let (batch, rest) = (first.batch.clone(), &first.times[partition.head..]);
             let Some(&time) = rest.first() else {
-                self.held_rows -= first.times.len() + BATCH_EXTRA_ROWS;
+                self.held_rows -= first.times.len() + first.untimed_rows + BATCH_EXTRA_ROWS;
+                partition.untimed_rows -= first.untimed_rows;
                 partition.batches.pop_front();
                 partition.head = 0;
                 steps.push(Step::Done(batch));
                 continue;
             };
             let count = rest.iter().take_while(|time| surely_on_time.contains(time)).count();
-            let last_ms = rest[count.saturating_sub(1)];
+            let (last_ms, is_full) = (rest[count.saturating_sub(1)], self.held_rows >= self.held_rows_max);
             let fate = if count > 0 {
                 Fate::OnTime
             } else if time < history_end_ms {
@@ -516,7 +560,7 @@ impl<B> Pacer<B> {
                     Stored { has_row: true, .. } => Fate::Known,
                     shard if time < watermark_ms.max(shard.watermark_ms) => {
                         let leap = self.doubts.iter().flatten().find(|leap| leap.contains(&time));
-                        if leap.is_some_and(|leap| !partition.is_straggling(leap)) {
+                        if leap.is_some_and(|leap| !partition.is_straggling(leap, is_full)) {
                             return;
                         }
                         Fate::Late
@@ -524,7 +568,6 @@ impl<B> Pacer<B> {
                     _ => Fate::OnTime,
                 }
             } else {
-                let is_full = self.held_rows >= self.held_rows_max;
                 match partition.judge(&Scene { rule, origin, now_ms, watermark_ms, is_full, patience_ms }, time) {
                     Verdict::Wild if stored(&batch, partition.head).has_row => Fate::Known,
                     Verdict::Wild => Fate::Wild,

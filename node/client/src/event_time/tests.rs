@@ -56,6 +56,35 @@ fn the_watermark_is_the_lowest_of_the_active_partitions() {
     assert_eq!(plan(&mut pacer), "L29 31");
 }
 
+#[test]
+fn records_that_give_no_row_keep_their_partition_from_being_passed_and_never_advance_the_watermark() {
+    let mut pacer = Pacer::new(Rule::new(0, Some(10)), 2);
+    (0..2).for_each(|partition| pacer.set_supply(partition, Supply::Idle));
+    push(&mut pacer, 0, 0, &[1, 12, 21, 35]);
+    pacer.set_passed(1, Some(15));
+    assert_eq!((plan(&mut pacer), pacer.slowest(), pacer.idle().count()), ("1 [10] 12".to_owned(), Some(1), 0));
+    push(&mut pacer, 1, 0, &[16]);
+    pacer.set_passed(1, Some(29));
+    assert_eq!(plan(&mut pacer), "16 [20] 21");
+    // One that is late already holds nothing back.
+    pacer.set_passed(1, Some(19));
+    assert_eq!(plan(&mut pacer), "[30] 35");
+    pacer.set_passed(1, Some(900));
+    assert_eq!(plan(&mut pacer), "");
+}
+
+#[test]
+fn a_jump_waits_while_the_records_behind_it_that_give_no_row_are_at_the_earlier_time() {
+    let mut pacer = Pacer::new(Rule::new(0, Some(10)), 1).reading(Origin::Topic, Duration::ZERO);
+    pacer.set_supply(0, Supply::Idle);
+    push(&mut pacer, 0, 0, &[11, 500_000]);
+    pacer.set_passed(0, Some(14));
+    assert_eq!(plan(&mut pacer), "[10] 11");
+    push(&mut pacer, 0, 2, &[15]);
+    pacer.set_passed(0, None);
+    assert_eq!(plan(&mut pacer), "W500000 15");
+}
+
 const HOUR_MS: usize = 3_600_000;
 const YEAR_MS: u64 = 365 * 86_400_000;
 /// The clock, and a time ten years before it.
