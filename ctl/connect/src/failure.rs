@@ -33,6 +33,19 @@ impl Failure {
     pub(crate) fn exit(reason: impl Display) -> Self {
         Self { is_fatal: true, ..Self::retry(reason) }
     }
+
+    /// The same failure, as a part of this larger attempt.
+    pub(crate) fn during(self, attempted: impl Display) -> Self {
+        Self { attempted: format!("{attempted}: {}", self.attempted), ..self }
+    }
+
+    /// The same failure, with what an operator can do about it.
+    pub(crate) fn advising(self, advice: impl Display) -> Self {
+        Self {
+            cause: Some(self.cause.as_ref().map_or(advice.to_string(), |cause| format!("{cause}; {advice}"))),
+            ..self
+        }
+    }
 }
 
 impl Display for Failure {

@@ -71,7 +71,7 @@ pub struct Status {
     pub delivered: u64,
     /// Records that went to the dead-letter topic.
     pub dead_letters: u64,
-    /// Tombstones, and offsets that expired unread.
+    /// Tombstones without routes, offsets that expired unread, and the records that `skip` names.
     pub skipped: u64,
     /// How often it has started again.
     pub retries: u64,
@@ -165,6 +165,8 @@ struct Facts {
     remark: Option<String>,
     /// Names a likely mistake in the manifest.
     warning: Option<String>,
+    /// Says why an actor may get a second Kafka key.
+    key_warning: Option<String>,
     watermark_ms: Option<u64>,
     /// The partition that the others wait for in event time, and since when.
     waiting_for: Option<(u32, Instant)>,
@@ -268,6 +270,15 @@ impl Monitor {
 
     pub(crate) fn set_warning(&self, warning: Option<String>) {
         self.facts().warning = warning;
+    }
+
+    /// Logs the first such warning, which then stays in the status.
+    pub(crate) fn warn_of_keys(&self, warning: impl FnOnce() -> String) {
+        self.facts().key_warning.get_or_insert_with(|| {
+            let warning = warning();
+            tracing::warn!(connector = self.name, "{warning}");
+            warning
+        });
     }
 
     /// Says why a sink that delivers at least once does not send messages as they are published.
@@ -383,7 +394,7 @@ impl Monitor {
             None if facts.has_backpressure => (State::Backpressure, Some(format!("waiting for {}", facts.destination))),
             None if facts.has_run => {
                 let remark = facts.warning.clone().or_else(|| facts.remark(self.env.now(), self.env.wall_ms()));
-                (State::Running, remark.or_else(|| self.unmatched_route()))
+                (State::Running, remark.or_else(|| self.unmatched_route()).or_else(|| facts.key_warning.clone()))
             }
             None => (State::Starting, None),
         };

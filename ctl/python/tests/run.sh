@@ -21,6 +21,7 @@ install=("$scratch/venv/bin/pip" install --quiet --disable-pip-version-check --n
 "${install[@]}" -r tests/requirements.txt
 if [[ -n "${RINGFLEET_TEST_KAFKA_JARS:-}" ]]; then
     "$scratch/venv/bin/python" -m pytest -p no:cacheprovider tests/test_key_paths.py tests/test_takeover.py tests/test_sources.py tests/test_values.py tests/test_event_time_model.py
+    "$scratch/venv/bin/python" -m pytest -p no:cacheprovider tests/test_{bad_records,deletions,sink_values}.py -k "pipeline or test_deletions"
     "$scratch/venv/bin/python" -m pytest -p no:cacheprovider tests/test_features_live.py -k kafka
     exit
 fi

@@ -128,6 +128,14 @@ impl Settings {
         self.consumer_with(&[], &[("group.id", &self.group), ("isolation.level", "read_uncommitted")])
     }
 
+    /// For one pass over a topic, so it reports the end of each partition.
+    pub(crate) fn scanner(&self) -> Outcome<Consumer> {
+        let queued = QUEUED_KIB.to_string();
+        let settings =
+            [("group.id", &*self.group), ("enable.partition.eof", "true"), ("auto.offset.reset", "earliest")];
+        self.consumer_with(&[("queued.max.messages.kbytes", &queued)], &settings)
+    }
+
     /// librdkafka sends no larger record.
     pub(crate) fn record_bytes_max(&self) -> usize {
         let given = self.properties.iter().find(|(name, _)| name == "message.max.bytes");

@@ -99,6 +99,17 @@ pub(crate) struct Source {
     pub start: Start,
     #[serde(default)]
     pub when_expired: WhenExpired,
+    /// The records that it passes over unread.
+    #[serde(default)]
+    pub skip: BTreeSet<RecordPlace>,
+}
+
+/// Where a record is in a source's Kafka topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a record's place, such as {partition: 0, offset: 17}")]
+pub(crate) struct RecordPlace {
+    pub partition: i32,
+    pub offset: i64,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -109,7 +120,7 @@ pub(crate) enum KeyFrom {
     /// The parts of the key. Without any, they are the set's key columns.
     Fields(Vec<String>),
     /// One actor gets all records.
-    Constant(u64),
+    Constant(serde_json::Number),
 }
 
 impl Default for KeyFrom {
@@ -187,6 +198,35 @@ pub(crate) struct Sink {
     pub start: Start,
     #[serde(default)]
     pub when_expired: WhenExpired,
+    /// Without it, an actor keeps the key under which it was first written.
+    pub key: Option<RecordKey>,
+    /// The messages that it does not write, by the names that its errors give them.
+    #[serde(default)]
+    pub skip: BTreeSet<String>,
+}
+
+/// What a Kafka sink writes as a record's key.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum RecordKey {
+    /// The publisher's key as a client has named it.
+    Text,
+    /// The publisher's key as it is shown if no client has named it.
+    Hash,
+    Field(String),
+    /// The parts of a key.
+    Fields(Vec<String>),
+}
+
+impl RecordKey {
+    /// The message's fields that it is made of.
+    pub(crate) fn fields(&self) -> Option<&[String]> {
+        match self {
+            Self::Text | Self::Hash => None,
+            Self::Field(name) => Some(std::slice::from_ref(name)),
+            Self::Fields(names) => Some(names),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -313,7 +353,16 @@ impl Sink {
             Target::Kafka(kafka) => kafka.check().map_err(|cause| format!("to.{cause}"))?,
             _ if self.format != Format::Json => return Err("format: only a sink to Kafka has a choice".to_owned()),
             _ if !self.tombstones.is_empty() => return Err("tombstones: only a sink to Kafka writes them".to_owned()),
+            _ if self.key.is_some() => return Err("key: only a sink to Kafka has a choice".to_owned()),
             Target::Parquet(_) | Target::Webhook(_) => {}
+        }
+        if self.key.as_ref().and_then(RecordKey::fields).is_some_and(<[_]>::is_empty) {
+            return Err("key: the list of fields is empty".to_owned());
+        }
+        if let Some(name) = self.skip.iter().find(|name| !name.contains('-')) {
+            return Err(format!(
+                "skip: `{name}` is not the name of a message; copy that from the sink's status or log"
+            ));
         }
         if self.format == Format::Json && !self.columns.is_empty() {
             return Err("columns: it needs `format: avro` or `format: protobuf`".to_owned());
@@ -416,6 +465,10 @@ spec:
             (sink("to: {parquet: {}}, delivery: once"), "at_least_once"),
             (sink(&format!("{typed}, delivery: at_least_once, columns: {{n: _offset}}")), "have no `_offset`"),
             (sink("to: {parquet: {}}, tombstones: [Gone]"), "tombstones: only a sink to Kafka"),
+            (sink("to: {parquet: {}}, key: hash"), "key: only a sink to Kafka"),
+            (sink(&format!("{typed}, key: {{fields: []}}")), "the list of fields is empty"),
+            (sink("to: {parquet: {}}, skip: [17]"), "`17` is not the name of a message"),
+            (format!("{SOURCE}    skip: [17]\n"), "such as {partition: 0, offset: 17}"),
             ("# nothing\n".to_owned(), "contains no manifest"),
         ] {
             let error = Connector::parse_all("f", &text).unwrap_err().to_string();

@@ -33,6 +33,8 @@ pub(crate) struct Route {
     pub timestamp: Option<String>,
     /// The field that has the event time, instead of `event_time.field`.
     pub time: Option<String>,
+    /// Whether its messages pass a source with event time without one.
+    pub untimed: bool,
 }
 
 /// Spellings of values. `None` stands for a null or absent one.
@@ -130,8 +132,10 @@ impl Route {
             || !(self.defaults.is_empty() && self.units.is_empty())
             || self.key.is_some()
             || self.timestamp.is_some()
-            || self.time.is_some();
+            || self.time.is_some()
+            || self.untimed;
         let has_record_key = matches!(self.key.as_ref().unwrap_or(&source.key), KeyFrom::Record(_));
+        let needs_time = !(self.drop || self.untimed || self.is_for_tombstones());
         let lacks_time = source.event_time.as_ref().is_some_and(|it| it.field.is_none()) && self.time.is_none();
         let is_stamp_mapped = |field: &String| self.columns.contains_key(field) || self.defaults.contains_key(field);
         refuse([
@@ -153,7 +157,8 @@ impl Route {
                 "the field of `timestamp` takes no column or default",
             ),
             (self.time.is_some() && source.event_time.is_none(), "`time` needs the source's `event_time`"),
-            (lacks_time && !self.drop, "give `time`, or `event_time.field` for all routes"),
+            (self.time.is_some() && self.untimed, "give either `time` or `untimed: true`"),
+            (lacks_time && needs_time, "give `time` or `untimed: true`, or `event_time.field` for all routes"),
         ])
     }
 }
@@ -199,6 +204,10 @@ impl Source {
             (has_routes == self.message.is_some(), "message: give either `message` or `routes`"),
             (has_routes && maps, "routes: each has its own columns, defaults and units"),
             (self.messages().is_empty(), "routes: none has a message"),
+            (
+                has_routes && self.event_time.is_some() && self.routes.iter().all(|it| it.drop || it.untimed),
+                "event_time: no route has a time",
+            ),
             (
                 !has_routes && self.event_time.as_ref().is_some_and(|it| it.field.is_none()),
                 "event_time: missing field `field`",
@@ -247,6 +256,8 @@ mod tests {
             ("routes: [{message: M, timestamp: t, columns: {t: u}}]", "takes no column"),
             ("routes: [{message: M, time: t}]", "needs the source's `event_time`"),
             ("event_time: {}, routes: [{message: M}]", "give `time`"),
+            ("event_time: {}, routes: [{message: M, time: t, untimed: true}]", "either `time` or `untimed"),
+            ("event_time: {field: t}, routes: [{message: M, untimed: true}]", "no route has a time"),
             ("event_time: {}, message: M", "missing field `field`"),
         ] {
             let error = parse(fields).unwrap_err();

@@ -12,6 +12,7 @@ use ringfleet_records::Key;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
+use super::skip;
 use crate::failure::{Failure, Outcome};
 use crate::manifest::{Delivery, Sink};
 use crate::run::Context;
@@ -23,6 +24,12 @@ pub(super) struct Position {
     /// The one in which it was published.
     pub timeline: u64,
     pub offset: u64,
+}
+
+impl Position {
+    pub(super) fn of(topic: &TopicInfo, offset: u64) -> Self {
+        Self { topic_id: topic.id, timeline: topic.timeline_of(offset), offset }
+    }
 }
 
 /// What the messages of one kind from one set share.
@@ -57,11 +64,10 @@ impl Description {
         let schema = schema.ok_or_else(|| {
             failure(format!(
                 "its schema is not stored, and the live nodes have no single one for message {kind:#06x} of {} bytes; \
-                 run a node of the build that published it, or stop this sink and skip the message with `ringfleet subscribe {} --name connector.{} --count 1`",
+                 run a node of the build that published it",
                 message.len(),
-                topic.spec.name,
-                context.name,
             ))
+            .advising(skip::advice(Id::Stored(Position::of(topic, *offset))))
         })?;
         let key_type = schemas.key_type(client, topic, record).await.map_err(|error| failure(chain(&error)))?;
         Ok(Self { set: set.clone(), set_id: record.origin.set, schema, key_type })
@@ -92,7 +98,7 @@ impl Event {
                 },
             };
             let Record { offset, key, key_text, timestamp, message, .. } = record;
-            let position = Some(Position { topic_id: topic.id, timeline: topic.timeline_of(offset), offset });
+            let position = Some(Position::of(topic, offset));
             events.push(Self { position, description, key, key_text, timestamp, message });
         }
         (events, Ok(()))
@@ -101,6 +107,16 @@ impl Event {
     /// That of an event that was read from the durable topic.
     pub(super) fn stored_at(&self) -> Position {
         self.position.expect("live events go only to destinations that store no position")
+    }
+
+    /// Its ID for live subscribers.
+    pub(super) fn live_id(&self) -> Id {
+        Id::Live(self.description.set_id, self.key, self.timestamp)
+    }
+
+    /// What an operator can do if this event holds the sink up.
+    pub(super) fn how_to_skip(&self) -> String {
+        skip::advice(self.position.map_or(self.live_id(), Id::Stored))
     }
 
     pub(super) fn key(&self) -> Key {
@@ -137,13 +153,14 @@ impl Form {
     }
 
     pub(super) fn id(&self, event: &Event) -> Id {
-        self.position(event).map_or(Id::Live(event.description.set_id, event.key, event.timestamp), Id::Stored)
+        self.position(event).map_or(event.live_id(), Id::Stored)
     }
 
     /// Appends the fields, or the event as the gateway's stream has it, with the topic and the offset.
     pub(super) fn write_json(&self, event: &Event, text: &mut Vec<u8>) -> Outcome {
         let Description { set, schema, .. } = &*event.description;
-        let failure = |error: &dyn Display| Failure::fatal(format_args!("decoding {event}"), error);
+        let failure =
+            |error: &dyn Display| Failure::fatal(format_args!("decoding {event}"), error).advising(event.how_to_skip());
         let fields = schema.layout.to_object(&event.message).map_err(|error| failure(&error))?;
         if !self.has_envelope {
             return serde_json::to_writer(text, &fields).map_err(|error| failure(&error));

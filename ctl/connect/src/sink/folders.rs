@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow_schema::SchemaRef;
+use arrow_schema::{FieldRef, SchemaRef};
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use ringfleet_client::topics::TopicInfo;
 use ringfleet_env::Env;
@@ -18,6 +18,8 @@ use crate::failure::{Failure, Outcome};
 use crate::names::Names;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// In the metadata of a schema whose optional columns are nullable. Up to release 0e6b4bd0 none was, and those folders go on.
+pub(super) const NULLS_MARK: &str = "ringfleet.declares_nulls";
 
 /// What the name of a file says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,8 +97,15 @@ impl Folders {
     /// folders of release 5e14d803 lack.
     pub(super) fn place(&mut self, columns: &SchemaRef, has_envelope: bool) -> (u32, usize) {
         let all = &columns.fields()[..];
-        let fits =
-            |known: &SchemaRef| [all, &all[..all.len() - usize::from(has_envelope)]].contains(&&known.fields()[..]);
+        let fits = |known: &SchemaRef| {
+            let (known, declares_nulls) = (known.fields(), known.metadata().contains_key(NULLS_MARK));
+            let is_same = |(old, new): (&FieldRef, &FieldRef)| {
+                (old.name(), old.data_type()) == (new.name(), new.data_type())
+                    && (old.is_nullable() == new.is_nullable() || !declares_nulls)
+            };
+            [all.len(), all.len() - usize::from(has_envelope)].contains(&known.len())
+                && known.iter().zip(all).all(is_same)
+        };
         if let Some((number, known)) = self.columns.iter().find(|(_, known)| fits(known)) {
             return (*number, known.fields().len());
         }
@@ -159,7 +168,10 @@ pub(super) fn remove_unfinished(first: &Path) {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashMap;
+
     use arrow_array::{ArrayRef, RecordBatch, UInt64Array};
+    use arrow_schema::{DataType, Field, Schema};
     use parquet::arrow::ArrowWriter;
     use ringfleet_store::{Location, Store};
 
@@ -211,6 +223,18 @@ mod tests {
             assert_eq!(places(&mut folders, ["b _id", "a _id", "b _id", "a _id"]), [(1, 2), (2, 2), (1, 2), (2, 2)]);
             write(root, "sinks/tenant_shop/out_b", (0xb, 0, 43), "b _id");
             assert_eq!((open("shop", 0xb, &[]).await.1, open("shop", 0xd, &[]).await.1), (46, 0));
+
+            // A folder of release 0e6b4bd0 takes nullable columns, and a later one tells them apart.
+            let schema = |name, is_nullable| {
+                let column = Field::new(name, DataType::UInt64, is_nullable);
+                Arc::new(Schema::new_with_metadata(
+                    vec![column],
+                    HashMap::from([(NULLS_MARK.to_owned(), String::new())]),
+                ))
+            };
+            let (mut folders, _) = open("default", 0xa, &[]).await;
+            let columns = [("a", true), ("e", false), ("e", true), ("e", false)];
+            assert_eq!(columns.map(|(name, nulls)| folders.place(&schema(name, nulls), false).0), [1, 3, 4, 3]);
 
             let staged = ["out", "out.2", "outer"].map(|folder| root.join(format!("sinks/{folder}/x.parquet#1")));
             staged.iter().for_each(|path| std::fs::write(path, "PAR1").unwrap());

@@ -20,6 +20,8 @@ use ringfleet_env::Instant;
 
 use super::Destination;
 use super::event::{Event, Form, Position};
+use super::keys::RecordKeys;
+use super::regrowth::Regrowth;
 use super::values::Values;
 use crate::failure::{Failure, Outcome};
 use crate::kafka::{Consumer, Producer, Settings, first_cause, native};
@@ -39,14 +41,15 @@ const RECORD_OVERHEAD_BYTES: usize = 512;
 /// How long records stay unconfirmed while more follow. A transaction costs four round trips, and the next one a pause.
 const FLUSH_AFTER: Duration = Duration::from_millis(500);
 
-/// How much is under way at a time. It outlives the attempts, and shrinks whenever Kafka refuses records for their size.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// How much is under way at a time. It outlives the attempts, and shrinks whenever Kafka refuses records for their size or content.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Portion {
+    #[default]
     Any,
     Bytes(usize),
     /// Each record is flushed by itself.
     One,
-    /// So is one that was too large even so. Once it passes, the limit has been raised.
+    /// So is one that was refused even so. Once it passes, the cause is gone.
     Refused,
 }
 
@@ -57,6 +60,14 @@ impl Portion {
             Self::Bytes(bytes) if bytes > 1024 => Self::Bytes(bytes / 4),
             Self::Bytes(_) => Self::One,
             Self::One | Self::Refused => Self::Refused,
+        }
+    }
+
+    const fn larger(self) -> Self {
+        match self {
+            Self::One => Self::Bytes(1024),
+            Self::Bytes(bytes) if bytes < 256 << 10 => Self::Bytes(bytes * 4),
+            Self::Any | Self::Bytes(_) | Self::Refused => Self::Any,
         }
     }
 
@@ -74,7 +85,10 @@ pub(super) struct Records<'a> {
     form: Form,
     /// The messages that get no value.
     tombstones: &'a [String],
-    portion: &'a Cell<Portion>,
+    keys: RecordKeys<'a>,
+    portion: &'a Cell<(Portion, Regrowth)>,
+    /// While each record is flushed by itself: the name of that record's message, and how to skip it.
+    alone: Option<(String, String)>,
     /// How many partitions there are, and which have no record of this producer yet. A broker takes any sequence number from a producer
     /// that is new to it, so it would not notice a gap. Nothing follows a partition's first record until that is stored.
     unwritten: (i32, BTreeSet<i32>),
@@ -88,7 +102,7 @@ pub(super) struct Records<'a> {
 }
 
 struct Clients {
-    settings: Settings,
+    settings: Arc<Settings>,
     producer: Producer,
     /// It stands for the group that has the offset. Without one there are no transactions.
     consumer: Option<Consumer>,
@@ -105,11 +119,9 @@ struct Outputs {
 }
 
 impl Outputs {
-    /// Ends the record whose value has been appended to `bytes`, and returns its key.
-    fn finish(&mut self, event: &Event, form: &Form, has_value: bool) -> &[u8] {
+    /// Ends the record whose value, up to `value_end`, and key have been appended to `bytes`. Returns that key.
+    fn finish(&mut self, event: &Event, form: &Form, has_value: bool, value_end: usize) -> &[u8] {
         let (Self { bytes, ends }, mut digits) = (self, itoa::Buffer::new());
-        let value_end = bytes.len();
-        bytes.extend_from_slice(event.key().text.as_deref().unwrap_or_else(|| digits.format(event.key)).as_bytes());
         let key_end = bytes.len();
         if form.has_envelope {
             let _ = write!(bytes, "{}", form.id(event));
@@ -133,11 +145,11 @@ impl Outputs {
 
 impl<'a> Records<'a> {
     pub(super) async fn open(
-        context: &Context<'_>,
+        context: &Context<'a>,
         spec: &Kafka,
         sink: &'a Sink,
         topic: &TopicInfo,
-        portion: &'a Cell<Portion>,
+        portion: &'a Cell<(Portion, Regrowth)>,
     ) -> Outcome<Self> {
         let values = Values::new(context, sink, &spec.topic)?;
         let settings = Settings::read(context, spec, context.names().sink_group(topic.id)).await?;
@@ -151,7 +163,9 @@ impl<'a> Records<'a> {
             clients,
             form: Form::of(sink),
             tombstones: &sink.tombstones,
+            keys: RecordKeys::new(sink, context.monitor),
             portion,
+            alone: None,
             unwritten: (partitions, (0..partitions).collect()),
             values,
             outputs: Outputs::default(),
@@ -167,18 +181,37 @@ impl<'a> Records<'a> {
     }
 
     fn failure(&self, error: &KafkaError) -> Failure {
-        use RDKafkaErrorCode::{MessageBatchTooLarge, MessageSizeTooLarge};
+        use RDKafkaErrorCode::{InvalidRecord, MessageBatchTooLarge, MessageSizeTooLarge};
         let attempt = format!("writing to Kafka topic {}", self.clients.settings.topic);
-        if !matches!(error.rdkafka_error_code(), Some(MessageSizeTooLarge | MessageBatchTooLarge)) {
-            return self.clients.failure(&attempt, error);
-        }
-        self.portion.set(self.portion.get().smaller());
-        let cause = if self.portion.get() == Portion::Refused {
-            "a record is too large; raise the topic's `max.message.bytes`, and above 1 MB the property `message.max.bytes`"
-        } else {
-            "a batch is too large, so smaller ones follow; to send more at a time, raise the topic's `max.message.bytes`"
+        let (of_record, of_batch) = match error.rdkafka_error_code() {
+            Some(MessageSizeTooLarge | MessageBatchTooLarge) => (
+                "a record is too large; raise the topic's `max.message.bytes`, and above 1 MB the property `message.max.bytes`",
+                "a batch is too large, so smaller ones follow; to send more at a time, raise the topic's `max.message.bytes`",
+            ),
+            Some(InvalidRecord) => (
+                "the broker finds the record invalid, and its log says why",
+                "the broker finds a record invalid, so smaller batches follow",
+            ),
+            _ => return self.clients.failure(&attempt, error),
         };
-        Failure::transient(attempt, cause)
+        let (portion, mut regrowth) = self.portion.get();
+        regrowth.refuse();
+        self.portion.set((portion.smaller(), regrowth));
+        match &self.alone {
+            Some((name, advice)) => {
+                Failure::transient(format_args!("{attempt}, at {name}"), of_record).advising(advice)
+            }
+            None => Failure::transient(attempt, of_batch),
+        }
+    }
+
+    /// Appends the value and the key of an event, and returns where the value ends.
+    async fn encode(&mut self, event: &Event, has_value: bool) -> Outcome<usize> {
+        if has_value {
+            self.values.write(event, &self.form, &mut self.outputs.bytes).await?;
+        }
+        let value_end = self.outputs.bytes.len();
+        self.keys.write(event, &mut self.outputs.bytes).map(|()| value_end)
     }
 }
 
@@ -193,22 +226,30 @@ impl Destination for Records<'_> {
     async fn write(&mut self, events: &[Event]) -> Outcome<usize> {
         self.outputs.bytes.clear();
         self.outputs.ends.clear();
-        let (portion, largest, mut is_first) = (self.portion.get(), self.clients.settings.record_bytes_max(), false);
+        if self.keys.is_unprepared(&events[0]) {
+            if self.due.is_some() {
+                return self.flush().await.map(|()| 0);
+            }
+            self.keys.prepare(&events[0], &self.clients.settings).await?;
+        }
+        let ((portion, mut regrowth), largest) = (self.portion.get(), self.clients.settings.record_bytes_max());
+        self.alone = (portion.bytes() == 0).then(|| (events[0].to_string(), events[0].how_to_skip()));
+        let mut is_first = false;
         for event in events {
+            if self.keys.is_unprepared(event) {
+                break;
+            }
             let (start, has_value) =
                 (self.outputs.bytes.len(), !self.tombstones.contains(&event.description.schema.name));
-            if has_value {
-                let encoded = self.values.write(event, &self.form, &mut self.outputs.bytes).await;
-                match encoded {
-                    Ok(()) => {}
-                    // A later write begins with this event, and fails once all before it are stored.
-                    Err(_) if !self.outputs.ends.is_empty() => break,
-                    Err(_) if self.due.is_some() => return self.flush().await.map(|()| 0),
-                    Err(failure) => return Err(failure),
-                }
-            }
+            let value_end = match self.encode(event, has_value).await {
+                Ok(value_end) => value_end,
+                // A later write begins with this event, and fails once all before it are stored.
+                Err(_) if !self.outputs.ends.is_empty() => break,
+                Err(_) if self.due.is_some() => return self.flush().await.map(|()| 0),
+                Err(failure) => return Err(failure),
+            };
             let (key, (partitions, unwritten)) =
-                (self.outputs.finish(event, &self.form, has_value), &mut self.unwritten);
+                (self.outputs.finish(event, &self.form, has_value, value_end), &mut self.unwritten);
             is_first = !unwritten.is_empty() && unwritten.remove(&native::partition_of(key, *partitions));
             // librdkafka would queue the records behind one that it refuses.
             let end = self.outputs.bytes.len();
@@ -232,6 +273,7 @@ impl Destination for Records<'_> {
             }
         }
         let count = sent.map_err(|error| self.failure(&error))?;
+        self.keys.release(&events[..count]);
         self.last = self.form.position(&events[count - 1]);
         if is_first && count < self.outputs.ends.len() {
             // The queue had no room for that record.
@@ -241,12 +283,10 @@ impl Destination for Records<'_> {
         match portion {
             Portion::Any if !is_first => {}
             Portion::Any | Portion::Bytes(_) => self.blocking(Clients::settle).await?,
-            Portion::One => self.flush().await?,
-            Portion::Refused => {
-                self.flush().await?;
-                self.portion.set(Portion::Any);
-            }
+            Portion::One | Portion::Refused => self.flush().await?,
         }
+        let may_grow = regrowth.accept() || portion == Portion::Refused;
+        self.portion.set((if may_grow { portion.larger() } else { portion }, regrowth));
         Ok(count)
     }
 
@@ -273,7 +313,7 @@ impl Clients {
             }
             Delivery::AtLeastOnce => (settings.producer_with(&[QUEUED, LIVE_LINGER], &[GAPLESS])?, None),
         };
-        Ok(Self { settings, producer, consumer, source })
+        Ok(Self { settings: Arc::new(settings), producer, consumer, source })
     }
 
     /// Fences earlier producers and ends their transaction. Only after that is the group's offset final.
@@ -312,7 +352,7 @@ impl Clients {
 
     /// Where to go on according to a consumer's group; `None` unless its offset is one of this topic.
     fn committed(&self, consumer: &Consumer) -> Result<Option<u64>, KafkaError> {
-        let Settings { topic, timeout, .. } = &self.settings;
+        let Settings { topic, timeout, .. } = &*self.settings;
         let mut asked = TopicPartitionList::new();
         asked.add_partition(topic, 0);
         let committed = consumer.committed_offsets(asked, *timeout)?;
@@ -378,7 +418,7 @@ impl Clients {
     ///
     /// After an error the outcome is unknown. The next `resume` settles it, so nothing is aborted here.
     fn flush(&self, last: Option<Position>) -> Result<(), KafkaError> {
-        let Settings { topic, timeout, .. } = &self.settings;
+        let Settings { topic, timeout, .. } = &*self.settings;
         self.settle()?;
         let Some((consumer, last)) = self.consumer.as_ref().zip(last) else { return Ok(()) };
         consumer.handle_events();

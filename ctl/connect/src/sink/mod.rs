@@ -9,12 +9,19 @@ mod folders;
 mod guard;
 #[cfg(feature = "kafka")]
 mod kafka;
+#[cfg(feature = "kafka")]
+mod keys;
 mod ledger;
 mod live;
 #[cfg(feature = "parquet")]
 mod parquet;
+#[cfg(any(feature = "kafka", feature = "webhook"))]
+mod regrowth;
 mod relay;
+mod skip;
 mod subscriber;
+#[cfg(feature = "kafka")]
+mod taken_keys;
 mod tombstones;
 #[cfg(feature = "kafka")]
 mod values;
@@ -22,6 +29,7 @@ mod values;
 mod webhook;
 
 use std::cell::Cell;
+use std::ops::Range;
 
 use ringfleet_client::topics::{TopicError, TopicInfo, TopicReader};
 use ringfleet_config::error::chain;
@@ -66,7 +74,7 @@ pub(crate) async fn run(context: &Context<'_>, spec: &Sink) -> Outcome {
     match &spec.to {
         #[cfg(feature = "kafka")]
         Target::Kafka(to) => {
-            let portion = &Cell::new(kafka::Portion::Any);
+            let portion = &Cell::default();
             let open = async |topic: &TopicInfo| kafka::Records::open(context, to, spec, topic, portion).await;
             run_into(context, spec, open).await
         }
@@ -83,7 +91,8 @@ pub(crate) async fn run(context: &Context<'_>, spec: &Sink) -> Outcome {
         Target::Parquet(_) => Err(crate::run::lacks("parquet")),
         #[cfg(feature = "webhook")]
         Target::Webhook(to) => {
-            run_into(context, spec, async |_| webhook::Endpoint::open(context, to, &event::Form::of(spec))).await
+            let size = &Cell::default();
+            run_into(context, spec, async |_| webhook::Endpoint::open(context, to, &event::Form::of(spec), size)).await
         }
         #[cfg(not(feature = "webhook"))]
         Target::Webhook(_) => Err(crate::run::lacks("webhook")),
@@ -107,7 +116,7 @@ async fn run_into<D: Destination>(
         let (relay, live) = Relay::new(context, destination, reader.info(), &mut kept);
         let pump = Pump { context, spec, reader, destination: relay.durable(), stored: &stored, committed };
         tokio::select! {
-            failed = relay.forward(live) => failed,
+            failed = relay.forward(spec, live) => failed,
             ran = pump.run() => ran,
         }
     });
@@ -193,9 +202,10 @@ impl<D: Destination> Pump<'_, D> {
                 () = context.stopped() => break,
                 read = self.reader.read(wait) => read,
             };
-            let records = match read {
+            let mut records = match read {
                 Err(TopicError::Expired { offset, start, .. }) if self.spec.when_expired == WhenExpired::Skip => {
-                    self.skip(offset, start).await?;
+                    self.pass(offset..start).await?;
+                    tracing::warn!(connector = context.name, "offsets {offset} to {} have expired unread", start - 1);
                     continue;
                 }
                 Err(error @ TopicError::Expired { .. }) => {
@@ -204,6 +214,19 @@ impl<D: Destination> Pump<'_, D> {
                 }
                 read => read.map_err(|error| failure(self.spec, &error))?,
             };
+            match records.iter().position(|record| skip::skips_stored(self.spec, self.reader.info(), record)) {
+                Some(0) => {
+                    let offset = records[0].offset;
+                    self.pass(offset..offset + 1).await?;
+                    tracing::warn!(connector = context.name, offset, "skipped a message, as the manifest says");
+                    continue;
+                }
+                Some(skipped) => {
+                    self.reader.seek(records[skipped].offset);
+                    records.truncate(skipped);
+                }
+                None => {}
+            }
             let (events, described) = Event::of_records(context, &mut schemas, self.reader.info(), records).await;
             let mut rest = &events[..];
             while !rest.is_empty() && !context.is_stopping() {
@@ -235,12 +258,12 @@ impl<D: Destination> Pump<'_, D> {
         self.reader.offset() >= self.reader.info().end
     }
 
-    async fn skip(&mut self, offset: u64, start: u64) -> Outcome {
+    /// Goes on behind messages that are not written.
+    async fn pass(&mut self, offsets: Range<u64>) -> Outcome {
         self.flush().await?;
-        tracing::warn!(connector = self.context.name, "offsets {offset} to {} have expired unread", start - 1);
-        self.context.monitor.skipped.add(start - offset);
-        self.reader.seek(start);
-        self.stored.set(Some(start));
+        self.context.monitor.skipped.add(offsets.end - offsets.start);
+        self.reader.seek(offsets.end);
+        self.stored.set(Some(offsets.end));
         Ok(())
     }
 

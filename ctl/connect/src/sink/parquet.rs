@@ -17,7 +17,7 @@ use ringfleet_store::{Location, Store, StoreError};
 
 use super::Destination;
 use super::event::{Event, Form, Id, Position};
-use super::folders::{FileName, Folders, remove_unfinished};
+use super::folders::{FileName, Folders, NULLS_MARK, remove_unfinished};
 use crate::failure::{Failure, Outcome};
 use crate::manifest::Parquet;
 use crate::run::Context;
@@ -156,9 +156,11 @@ fn batch(events: &[Event], has_envelope: bool) -> Result<RecordBatch, BoxError> 
         while fields.column_by_name(&name).is_some() {
             name.insert(0, '_');
         }
-        (name, column)
+        (name, column, false)
     });
-    let names = fields.schema_ref().fields().iter().map(|field| field.name().clone());
-    let columns = names.zip(fields.columns().iter().cloned()).chain(more);
-    Ok(RecordBatch::try_from_iter_with_nullable(columns.map(|(name, column)| (name, column, false)))?)
+    let own = fields.schema_ref().fields().iter().zip(fields.columns());
+    let own = own.map(|(field, column)| (field.name().clone(), column.clone(), field.is_nullable()));
+    let mut batch = RecordBatch::try_from_iter_with_nullable(own.chain(more))?;
+    batch.schema_metadata_mut().insert(NULLS_MARK.to_owned(), "true".to_owned());
+    Ok(batch)
 }

@@ -12,8 +12,10 @@ use super::Destination;
 use super::event::Event;
 use super::ledger::{Ledger, Mark};
 use super::live::Live;
+use super::skip::skips_live;
 use super::subscriber::is_same_history;
 use crate::failure::Outcome;
+use crate::manifest::Sink;
 use crate::run::{Context, TICK};
 
 const CATCHING_UP: &str = "it is catching up from the durable topic";
@@ -82,11 +84,12 @@ impl<'a, D: Destination> Relay<'a, D> {
 
     /// Sends live messages, until the destination fails. It begins only at the topic's end, so that it overtakes neither a backlog
     /// nor what the previous attempt has failed to write.
-    pub(super) async fn forward(&self, live: &mut Live) -> Outcome {
+    pub(super) async fn forward(&self, spec: &Sink, live: &mut Live) -> Outcome {
         let (Context { env, monitor, .. }, topic) = (self.context, &self.topic.spec);
         monitor.set_delay(Some(CATCHING_UP));
         self.reached_end.notified().await;
         loop {
+            live.pending.retain(|event| !skips_live(spec, event));
             while !live.pending.is_empty() {
                 self.send(live).await?;
             }

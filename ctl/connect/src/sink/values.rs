@@ -39,6 +39,8 @@ struct Writer {
     fields: Map<String, Value>,
     prefix: Vec<u8>,
     is_outline: bool,
+    /// The names of the further values that have the offsets of its `datetime`s.
+    offset_names: Vec<String>,
 }
 
 impl Values {
@@ -104,6 +106,7 @@ impl Typed {
             records: schema.writer(&path).map_err(|error| unusable(error.to_string()))?,
             fields: Map::new(),
             is_outline: outlined.is_some(),
+            offset_names: published.layout.offset_names(),
         })
     }
 
@@ -118,7 +121,8 @@ impl Typed {
             self.writers.push((published.digest, writer));
         }
         let at = known.unwrap_or(self.writers.len() - 1);
-        let (Writer { records, fields, prefix, is_outline }, extras) = (&mut self.writers[at].1, &mut self.extras);
+        let Writer { records, fields, prefix, is_outline, offset_names } = &mut self.writers[at].1;
+        let extras = &mut self.extras;
         *slot(extras, "_key") = event.key().to_json();
         *slot(extras, "_time_ms") = event.timestamp.wall_ms().into();
         set_text(slot(extras, "_id"), form.id(event));
@@ -126,11 +130,20 @@ impl Typed {
         if let Some(position) = form.position(event) {
             *slot(extras, "_offset") = position.offset.into();
         }
-        let decoded = published.layout.decode_into(&event.message, fields);
-        decoded.map_err(|error| Failure::fatal(format_args!("decoding {event}"), error))?;
+        let undecodable = |error| Failure::fatal(format_args!("decoding {event}"), error).advising(event.how_to_skip());
+        published.layout.decode_into(&event.message, fields).map_err(undecodable)?;
+        if !offset_names.is_empty() {
+            let offsets = published.layout.offsets(&event.message).map_err(undecodable)?;
+            offset_names.iter().zip(offsets).for_each(|(name, offsets)| *slot(extras, name) = offsets);
+        }
         bytes.extend_from_slice(prefix);
         let written = records.write(&Output { fields, extras, columns: &self.columns, is_outline: *is_outline }, bytes);
-        written.map_err(|error| Failure::fatal(format_args!("writing {event} as {}", self.language.name()), error))
+        // The next message may have other fields.
+        offset_names.iter().for_each(|name| drop(extras.remove(name)));
+        written.map_err(|error| {
+            Failure::fatal(format_args!("writing {event} as {}", self.language.name()), error)
+                .advising(event.how_to_skip())
+        })
     }
 }
 

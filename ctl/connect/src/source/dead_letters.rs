@@ -10,6 +10,16 @@ use rdkafka::producer::BaseRecord;
 use crate::failure::Outcome;
 use crate::kafka::{Producer, Settings};
 
+/// Letters that are queued at a time. librdkafka refuses more than 100,000, and one run of late rows may be longer.
+const QUEUED_MAX: usize = 4096;
+
+/// What an operator can do about a record that has stopped a source without this topic.
+pub(super) fn how_to_pass(partition: u32, offset: i64) -> String {
+    format!(
+        "set dead_letter_topic to go on past such records, or `skip: [{{partition: {partition}, offset: {offset}}}]` for this one"
+    )
+}
+
 pub(super) struct Letter {
     pub partition: u32,
     pub offset: i64,
@@ -31,24 +41,46 @@ impl DeadLetters {
 
     /// Returns once Kafka has them all. Only then may the position pass their records.
     pub(super) fn write(&self, letters: &[Letter]) -> Outcome {
-        let write = || {
-            let mut refused = Vec::new();
-            for (number, letter) in letters.iter().enumerate() {
-                refused.extend(self.send(number, letter, letter.record.as_ref()).err().map(|error| (number, error)));
-            }
-            refused.extend(self.producer.settle(&self.settings)?);
-            for (number, error) in refused {
-                // The headers can push a record over the topic's limit, and it must not block its partition for good.
-                if error.rdkafka_error_code() != Some(RDKafkaErrorCode::MessageSizeTooLarge) {
-                    return Err(error);
-                }
-                self.send(number, &letters[number], None)?;
-            }
-            self.producer.settle(&self.settings)?.pop().map_or(Ok(()), |(_, error)| Err(error))
-        };
-        write().map_err(|error| {
-            self.producer.failure(format_args!("writing to the dead-letter topic {}", self.topic), error)
+        letters.chunks(QUEUED_MAX).try_for_each(|letters| {
+            self.store(letters).map_err(|(number, error)| {
+                let Letter { partition, offset, .. } = letters[number];
+                let topic = &self.topic;
+                let attempt =
+                    format!("writing to the dead-letter topic {topic}, at offset {offset} of partition {partition}");
+                self.producer.failure(attempt, error)
+            })
         })
+    }
+
+    /// An error comes with the number of a letter that is not stored.
+    fn store(&self, letters: &[Letter]) -> Result<(), (usize, KafkaError)> {
+        use RDKafkaErrorCode::{InvalidRecord, MessageBatchTooLarge, MessageSizeTooLarge};
+        let settle = || self.producer.settle(&self.settings).map_err(|error| (0, error));
+        let mut refused = Vec::new();
+        for (number, letter) in letters.iter().enumerate() {
+            refused.extend(self.send(number, letter, letter.record.as_ref()).err().map(|error| (number, error)));
+        }
+        refused.extend(settle()?);
+        refused.sort_by_key(|(number, _)| *number);
+        let send_alone = |number: usize, original| {
+            self.send(number, &letters[number], original).map_err(|error| (number, error))?;
+            settle()?.pop().map_or(Ok(()), Err)
+        };
+        let is_about_content = |error: &KafkaError| {
+            matches!(error.rdkafka_error_code(), Some(MessageSizeTooLarge | MessageBatchTooLarge | InvalidRecord))
+        };
+        for (number, error) in refused {
+            if !is_about_content(&error) {
+                return Err((number, error));
+            }
+            // Kafka refuses a whole batch for one letter, and the others must keep their records.
+            match send_alone(number, letters[number].record.as_ref()) {
+                // The headers can push a record over the topic's limit, and it must not block its partition for good.
+                Err((_, error)) if is_about_content(&error) => send_alone(number, None)?,
+                sent => sent?,
+            }
+        }
+        Ok(())
     }
 
     fn send(&self, number: usize, letter: &Letter, original: Option<&OwnedMessage>) -> Result<(), KafkaError> {

@@ -7,7 +7,7 @@ use arrow_buffer::Buffer;
 use arrow_ipc::reader::StreamDecoder;
 use ringfleet_records::arrow::BatchEncoder;
 use ringfleet_records::schemas::{self, Language, Schema};
-use ringfleet_records::{Encoder, Error, JsonEncoder, Key, Keys, Rows};
+use ringfleet_records::{Encoder, Error, JsonEncoder, Key, Keys, Rows, TimeField};
 
 use super::target::Target;
 use super::writers::{Questions, Writers};
@@ -41,6 +41,21 @@ enum Values {
     /// All have the schema of one file.
     Bare(schemas::Decoder),
     Prefixed(Writers),
+}
+
+impl Values {
+    fn new(spec: &Source, encoder: &Encoder, questions: &Questions) -> Outcome<Self> {
+        Ok(match (spec.format.language(), &spec.schema.file) {
+            (Some(language), Some(file)) => {
+                Self::Bare(from_file(spec, (language, file), |schema, path| schema.decoder(path, encoder))?)
+            }
+            (Some(language), None) => {
+                Self::Prefixed(Writers::new(language, format!("{}-value", spec.kafka.topic), questions))
+            }
+            (None, _) if spec.format == Format::Arrow => Self::Arrow,
+            (None, _) => Self::Json(Box::new(JsonEncoder::new(encoder.clone()))),
+        })
+    }
 }
 
 pub(super) struct Decoder {
@@ -100,17 +115,22 @@ impl Decoder {
             let advise = |cause: String| target.mistake("message", cause + "; set `defaults` or `timestamp`");
             check_tombstone(&encoder).map_err(advise)?;
         }
-        let subject = |part: &str| format!("{}-{part}", spec.kafka.topic);
-        let values = match (spec.format.language(), &spec.schema.file) {
-            (Some(language), Some(file)) => {
-                Values::Bare(from_file(spec, (language, file), |schema, path| schema.decoder(path, &encoder))?)
-            }
-            (Some(language), None) => Values::Prefixed(Writers::new(language, subject("value"), questions)),
-            (None, _) if spec.format == Format::Arrow => Values::Arrow,
-            (None, _) => Values::Json(Box::new(JsonEncoder::new(encoder.clone()))),
-        };
-        let key_writers = key.language().map(|language| Writers::new(language, subject("key"), questions));
+        let values = Values::new(spec, &encoder, questions)?;
+        let key_writers =
+            key.language().map(|language| Writers::new(language, format!("{}-key", spec.kafka.topic), questions));
         Ok(Self { values, encoder, record_key, key_writers, constant_key, stamped: route.timestamp.clone() })
+    }
+
+    /// One that reads only the event time of a target's message.
+    pub(super) fn of_time(spec: &Source, target: &Target, time: TimeField, questions: &Questions) -> Outcome<Self> {
+        let (mut encoder, stamped) =
+            (target.mapped(Encoder::without_key(&target.layout))?, target.route.timestamp.clone());
+        encoder.read_only(time);
+        if let Some(field) = &stamped {
+            encoder.reserve_time(field).map_err(|error| target.mistake("timestamp", error))?;
+        }
+        let values = Values::new(spec, &encoder, questions)?;
+        Ok(Self { values, encoder, record_key: None, key_writers: None, constant_key: None, stamped })
     }
 
     /// Whether it refuses a value that lacks this nested record.

@@ -10,7 +10,7 @@ use ringfleet_client::rows::Unsent;
 use ringfleet_client::{KeyError, Producer, Record, Session};
 use ringfleet_env::Instant;
 
-use super::dead_letters::{DeadLetters, Letter};
+use super::dead_letters::{DeadLetters, Letter, how_to_pass};
 use super::history::History;
 use super::position;
 use super::reader::{Batch, Batches, Stop};
@@ -161,7 +161,7 @@ impl<'a> Feed<'a> {
         for (&partition, &next) in &batch.next {
             self.producer.advance(partition, position::of(next, 0))?;
         }
-        self.context.monitor.skipped.add(batch.tombstones);
+        self.context.monitor.skipped.add(batch.skipped);
         self.context.monitor.routed.iter().zip(&batch.routed).for_each(|((_, count), more)| count.add(*more));
         Ok(())
     }
@@ -197,7 +197,7 @@ impl<'a> Feed<'a> {
     async fn bury(&self, letters: Vec<Letter>) -> Outcome {
         let Some(Letter { partition, offset, error, .. }) = letters.first() else { return Ok(()) };
         let Some(dead_letters) = self.dead_letters.clone() else {
-            let cause = format!("{error} (set dead_letter_topic to go on past such records)");
+            let cause = format!("{error} ({})", how_to_pass(*partition, *offset));
             return Err(Failure::fatal(format_args!("sending offset {offset} of partition {partition}"), cause));
         };
         let Context { env, monitor, name, .. } = self.context;

@@ -7,6 +7,7 @@
 //!   +-- probe: the topic's identity, extents, lag, group offsets
 //! ```
 
+mod clock;
 mod dead_letters;
 mod decode;
 mod feed;
@@ -18,6 +19,7 @@ mod probe;
 mod reader;
 mod resume;
 mod router;
+mod stretch;
 mod takeover;
 mod target;
 mod watch;
@@ -34,6 +36,7 @@ use ringfleet_config::by_name::NamedSet;
 use ringfleet_proto::control::credentials::{SecurityAnswer, SecurityVerb};
 use tokio::sync::mpsc;
 
+use self::clock::Clock;
 use self::dead_letters::DeadLetters;
 use self::feed::Feed;
 use self::history::History;
@@ -111,7 +114,11 @@ async fn attempt(context: &Context<'_>, spec: &Source, kept: &mut Kept) -> Outco
         }
     };
     let (questions, asked) = mpsc::unbounded_channel();
-    let routers = (0..threads).map(|_| Router::new(spec, &targets, &set.keys(spec.key_form), &questions));
+    let times = timing.as_ref().map_or(&[][..], |timing| &timing.fields);
+    let routers = (0..threads).map(|_| {
+        let router = Router::new(spec, &targets, &set.keys(spec.key_form), &questions)?;
+        Ok((router, Clock::new(spec, &targets, times, &questions)?))
+    });
     let routers = routers.collect::<Outcome<_>>()?;
     let dead_letters = spec.dead_letter_topic.as_ref().map(|topic| DeadLetters::new(&settings, topic)).transpose()?;
 

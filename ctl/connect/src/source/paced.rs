@@ -22,6 +22,7 @@ use super::position;
 use super::probe::{Probe, Survey};
 use super::reader::{Batch, Batches, Stop};
 use super::resume::Resume;
+use super::stretch::{Run, Stretch};
 use super::takeover::Gap;
 use super::target::Target;
 use super::watch::Ends;
@@ -37,8 +38,8 @@ const IDLE_AFTER_DEFAULT: Duration = Duration::from_secs(10);
 /// The event-time settings of one attempt to run the source.
 pub(super) struct Timing<'a> {
     targets: &'a [Target],
-    /// One for each target.
-    fields: Vec<TimeField>,
+    /// One for each target, unless its messages have no event time.
+    pub fields: Vec<Option<TimeField>>,
     rule: Rule,
     lateness_ms: u64,
     idle_after: Duration,
@@ -59,11 +60,18 @@ impl<'a> Timing<'a> {
             return Err(fatal(format!("the topic has {partitions} partitions, and the limit is {PARTITIONS_MAX}")));
         }
         let ms = |duration: Duration| duration.as_millis() as u64;
+        // A source needs some route with a time.
+        let has_timed_route = targets.iter().any(|target| !target.is_untimed());
         let field = |target: &Target| {
+            if target.route.untimed || (target.is_untimed() && has_timed_route) {
+                return Ok(None);
+            }
             let name = target.route.time.as_ref().or(spec.field.as_ref()).map_or("", String::as_str);
             let setting = if target.number.is_some() { "time" } else { "event_time" };
             let field = target.mapped(Encoder::without_key(&target.layout))?.time_field(name);
-            field.map_err(|cause| target.mistake(setting, cause))
+            let advice =
+                if target.number.is_some() { "; name its field as `time`, or set `untimed: true`" } else { "" };
+            field.map(Some).map_err(|cause| target.mistake(setting, cause + advice))
         };
         Ok(Self {
             targets,
@@ -95,8 +103,8 @@ impl<'a> Timing<'a> {
     }
 
     #[inline]
-    fn time_ms(&self, batch: &Batch, at: usize) -> u64 {
-        self.fields[batch.target(at)].read(batch.rows.row(at).1)
+    fn time_ms(&self, batch: &Batch, at: usize) -> Option<u64> {
+        self.fields[batch.target(at)].map(|field| field.read(batch.rows.row(at).1))
     }
 
     /// The dead letter of a late or wild row: its message as JSON, and its key as text. With routes, a header names the message.
@@ -115,6 +123,12 @@ impl<'a> Timing<'a> {
     }
 }
 
+/// What the shard of a row has stored in earlier sessions.
+fn stored(resumed: &Resumed, batch: &Batch, at: usize) -> Stored {
+    let (partition, position) = batch.origins[at];
+    resumed.stored(partition, position, batch.rows.row(at).0)
+}
+
 /// What outlives the attempts.
 #[derive(Default)]
 pub(super) struct Remembered {
@@ -130,12 +144,14 @@ struct PartitionReader {
     /// The offset after the batches received so far.
     next: i64,
     last_row: Instant,
+    /// The time of the last record behind that row that has given none, and since when it has had this value.
+    passed: Option<(u64, Instant)>,
     gap: Option<Gap>,
 }
 
 pub(super) struct Paced<'a> {
     timing: Timing<'a>,
-    pacer: Pacer<Batch>,
+    pacer: Pacer<Stretch<Batch>>,
     /// A pacer follows the warmed history of one message. With several, each has another here, which judges only the rows of that time.
     histories: BTreeMap<&'a str, Pacer<()>>,
     resumed: Resumed,
@@ -156,9 +172,9 @@ impl<'a> Paced<'a> {
         (probe, ends, remembered): (&'a Arc<Probe>, &'a RefCell<Ends>, &'a Remembered),
     ) -> Self {
         let history_end_ms = timing.watermarker.history_end_ms().unwrap_or(0);
-        let mut spans = BTreeMap::from_iter(
-            timing.targets.iter().map(|it| (it.message.as_str(), timing.watermarker.history(&it.message))),
-        );
+        let timed = timing.targets.iter().zip(&timing.fields).filter(|(_, field)| field.is_some());
+        let mut spans =
+            BTreeMap::from_iter(timed.map(|(it, _)| (it.message.as_str(), timing.watermarker.history(&it.message))));
         let only = if spans.len() == 1 { spans.pop_first().and_then(|(_, spans)| spans) } else { None };
         let history = |spans| Pacer::new(timing.rule, 1).following(Some(spans)).resuming((0, 0), history_end_ms);
         let histories = spans.into_iter().filter_map(|(message, spans)| Some((message, history(spans?)))).collect();
@@ -178,6 +194,7 @@ impl<'a> Paced<'a> {
                 batches,
                 next,
                 last_row: context.env.now(),
+                passed: None,
                 gap: gaps.get(&partition).copied(),
             }
         };
@@ -230,15 +247,22 @@ impl<'a> Paced<'a> {
         let times = Vec::from_iter((0..batch.rows.len()).map(|row| self.timing.time_ms(&batch, row)));
         let reader = &mut self.readers[at];
         reader.next = batch.next.get(&reader.partition).copied().unwrap_or(reader.next);
+        let first_ms = times.iter().flatten().next().copied();
         if let Some(gap) = reader.gap {
-            reader.gap = gap.after(times.first().copied(), reader.next)?;
+            reader.gap = gap.after(first_ms, reader.next)?;
         }
-        if !times.is_empty() {
-            reader.last_row = feed.context.env.now();
+        if first_ms.is_some() {
+            (reader.last_row, reader.passed) = (feed.context.env.now(), None);
+        }
+        if let Some(time_ms) = batch.passed_ms.filter(|it| reader.passed.is_none_or(|(known_ms, _)| known_ms != *it)) {
+            reader.passed = Some((time_ms, feed.context.env.now()));
         }
         self.has_fresh_rows |= !self.ends.borrow().has_settled(&batch);
         feed.begin(&mut batch).await?;
-        self.pacer.push(at, batch, times);
+        for (stretch, times) in Stretch::all_of(batch, &times) {
+            let untimed_rows = stretch.untimed_rows();
+            self.pacer.push_with_untimed(at, stretch, times, untimed_rows);
+        }
         Ok(())
     }
 
@@ -263,13 +287,14 @@ impl<'a> Paced<'a> {
             let is_caught_up = self.ends.borrow().latest.get(&reader.partition).is_some_and(|end| reader.next >= *end);
             let quiet = if env.now() - reader.last_row < self.timing.idle_after { Supply::Quiet } else { Supply::Idle };
             self.pacer.set_supply(at, if is_caught_up { quiet } else { Supply::More });
+            let passed = reader.passed.filter(|(_, since)| env.now() - *since < self.timing.idle_after);
+            self.pacer.set_passed(at, passed.map(|(time_ms, _)| time_ms));
         }
-        let stored = |batch: &Batch, at: usize| {
-            let (partition, position) = batch.origins[at];
-            self.resumed.stored(partition, position, batch.rows.row(at).0)
-        };
-        let is_settled = |batch: &Batch| self.ends.borrow().has_settled(batch) || is_on(Mutant::BacklogTakenForIdle);
+        let stored = |stretch: &Stretch<Batch>, at: usize| stored(&self.resumed, &stretch.batch, stretch.row(at));
+        let is_settled =
+            |it: &Stretch<Batch>| self.ends.borrow().has_settled(&it.batch) || is_on(Mutant::BacklogTakenForIdle);
         let steps = self.pacer.plan_settled(env.wall_ms(), stored, is_settled);
+        let steps = self.with_untimed_rows(steps);
         let steps = if self.histories.is_empty() { steps } else { self.check_history(steps) };
         // A new partition may have earlier rows, which a watermark would make late.
         if self.has_fresh_rows && steps.iter().any(|step| matches!(step, Step::Watermark(_))) {
@@ -300,6 +325,41 @@ impl<'a> Paced<'a> {
         Ok(())
     }
 
+    /// The pacer's steps as those of whole batches.
+    fn with_untimed_rows(&self, planned: Vec<Step<Stretch<Batch>>>) -> Vec<Step<Batch>> {
+        let mut steps = Vec::new();
+        for step in planned {
+            match step {
+                Step::Rows(stretch, rows, fate) => self.append(&stretch.batch, stretch.runs(rows, fate), &mut steps),
+                Step::Watermark(time_ms) => steps.push(Step::Watermark(time_ms)),
+                Step::Done(stretch) => {
+                    self.append(&stretch.batch, stretch.rest(), &mut steps);
+                    steps.extend(stretch.is_last.then(|| Step::Done(stretch.batch.clone())));
+                }
+            }
+        }
+        steps
+    }
+
+    /// A row without a time is sent, unless it was written before the end of the history. An old tombstone would delete what that has.
+    fn append(&self, batch: &Arc<Batch>, runs: impl IntoIterator<Item = Run>, steps: &mut Vec<Step<Batch>>) {
+        let history_ms = 0..self.timing.watermarker.history_end_ms().unwrap_or(0);
+        let mut push = |rows: Range<usize>, fate| match steps.last_mut() {
+            Some(Step::Rows(last, before, same)) if *same == fate && Arc::ptr_eq(last, batch) => before.end = rows.end,
+            _ => steps.push(Step::Rows(batch.clone(), rows, fate)),
+        };
+        for (rows, fate) in runs {
+            if let Some(fate) = fate {
+                push(rows, fate);
+                continue;
+            }
+            for at in rows {
+                let is_past = batch.written_ms[at].is_some_and(|it| history_ms.contains(&it.cast_unsigned()));
+                push(at..at + 1, if is_past { Fate::Known } else { Fate::OnTime });
+            }
+        }
+    }
+
     /// Takes the rows for late that are before the end of the history, and that it cannot have of their message.
     fn check_history(&mut self, planned: Vec<Step<Batch>>) -> Vec<Step<Batch>> {
         let (end_ms, mut steps) = (self.timing.watermarker.history_end_ms().unwrap_or(0), Vec::new());
@@ -309,13 +369,13 @@ impl<'a> Paced<'a> {
                 continue;
             };
             for at in rows {
-                let (time_ms, (partition, position)) = (self.timing.time_ms(&batch, at), batch.origins[at]);
+                let time_ms = self.timing.time_ms(&batch, at).unwrap_or(end_ms);
                 let history = self.histories.get_mut(self.timing.targets[batch.target(at)].message.as_str());
                 let is_lacking = history.filter(|_| time_ms < end_ms).is_some_and(|history| {
                     history.push(0, (), vec![time_ms]);
                     matches!(history.plan(0, |(), _| Stored::default()).first(), Some(Step::Rows(_, _, Fate::Late)))
                 });
-                let is_late = is_lacking && !self.resumed.stored(partition, position, batch.rows.row(at).0).has_row;
+                let is_late = is_lacking && !stored(&self.resumed, &batch, at).has_row;
                 steps.push(Step::Rows(batch.clone(), at..at + 1, if is_late { Fate::Late } else { Fate::Known }));
             }
         }

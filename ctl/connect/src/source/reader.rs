@@ -13,7 +13,8 @@ use ringfleet_env::Instant;
 use ringfleet_records::Rows;
 use tokio::sync::mpsc;
 
-use super::dead_letters::Letter;
+use super::clock::Clock;
+use super::dead_letters::{Letter, how_to_pass};
 use super::decode::Refusal;
 use super::position::{self, OFFSET_MAX};
 use super::probe::Probe;
@@ -38,6 +39,8 @@ pub(super) struct Batch {
     pub origins: Vec<(u32, u64)>,
     /// The target of each row, if the source has routes.
     targets: Vec<u8>,
+    /// The timestamp of each row's record, if the source has routes.
+    pub written_ms: Vec<Option<i64>>,
     /// The records that each route has taken, up to the last that has any.
     pub routed: Vec<u64>,
     /// The partition and position of each record that gives no row and counts as one, in their order.
@@ -47,7 +50,10 @@ pub(super) struct Batch {
     /// For those, the highest leader epoch in it.
     pub epochs: BTreeMap<u32, u32>,
     pub letters: Vec<Letter>,
-    pub tombstones: u64,
+    /// Tombstones without routes, and the records that `skip` names.
+    pub skipped: u64,
+    /// The event time of its last record, if that has given no row.
+    pub passed_ms: Option<u64>,
     records: usize,
     bytes: usize,
 }
@@ -95,6 +101,7 @@ struct Reader {
     probe: Arc<Probe>,
     consumer: Consumer,
     router: Router,
+    clock: Clock,
     has_dead_letters: bool,
     resumed: BTreeMap<u32, Resume>,
     /// Where the batches so far end.
@@ -105,18 +112,19 @@ struct Reader {
 /// Reads with a thread for each router, into one queue or one each, until that is dropped. A thread's failure comes after its records before it.
 pub(super) fn start(
     (settings, probe): (&Arc<Settings>, &Arc<Probe>),
-    (routers, queues): (Vec<Router>, usize),
+    (routers, queues): (Vec<(Router, Clock)>, usize),
     resumed: &BTreeMap<u32, Resume>,
     has_dead_letters: bool,
 ) -> Outcome<Vec<Batches>> {
     let (threads, each) = (routers.len(), QUEUED_BATCHES_MAX.div_ceil(queues));
     let (queues, batches): (Vec<_>, Vec<_>) = (0..queues).map(|_| mpsc::channel(each)).unzip();
-    for ((number, router), queue) in routers.into_iter().enumerate().zip(queues.iter().cycle()) {
+    for ((number, (router, clock)), queue) in routers.into_iter().enumerate().zip(queues.iter().cycle()) {
         let resumed = BTreeMap::from_iter(resumed.iter().skip(number).step_by(threads).map(|(at, it)| (*at, *it)));
         let next = resumed.iter().filter_map(|(partition, it)| Some((*partition, it.offset?))).collect();
         let (consumer, markers_passed, queue) = (settings.reader(threads)?, settings.env.now(), queue.clone());
         let (settings, probe) = (settings.clone(), probe.clone());
-        let mut reader = Reader { settings, probe, consumer, router, has_dead_letters, resumed, next, markers_passed };
+        let mut reader =
+            Reader { settings, probe, consumer, router, clock, has_dead_letters, resumed, next, markers_passed };
         let read = move || {
             let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| reader.run(&queue)));
             let crashed = |_| Err(Failure::exit("a thread that reads Kafka has crashed").into());
@@ -185,7 +193,7 @@ impl Reader {
     }
 
     fn fill(&mut self, batch: &mut Batch, run: &mut Option<Run>) -> Result<(), Stop> {
-        let topic = &self.settings.topic;
+        let (topic, mut passed) = (&self.settings.topic, None);
         while batch.rows.len().max(batch.records) < BATCH_ROWS && batch.bytes < BATCH_BYTES {
             let record = match self.consumer.poll(if batch.records == 0 { POLL } else { Duration::ZERO }) {
                 Some(Ok(record)) => record,
@@ -215,9 +223,16 @@ impl Reader {
                     format!("offset {offset} of partition {partition} was written after the set had read past it");
                 return Err(Stop::Diverged { cause, offsets: BTreeMap::new() });
             }
+            let (rows, unsent) = (batch.rows.len(), batch.unsent.len());
             add(&mut self.router, self.has_dead_letters, &record, batch)?;
             *run = Some(Run { partition, next: offset + 1, epoch });
+            if batch.rows.len() > rows {
+                passed = None;
+            } else if batch.unsent.len() > unsent && record.payload().is_some() {
+                passed = Some(record);
+            }
         }
+        batch.passed_ms = passed.and_then(|record| self.clock.read(&record));
         Ok(())
     }
 
@@ -242,12 +257,8 @@ impl Reader {
 
 fn add(router: &mut Router, has_dead_letters: bool, record: &BorrowedMessage<'_>, batch: &mut Batch) -> Outcome {
     let (partition, offset) = (record.partition() as u32, record.offset());
-    let fatal = |cause: &str| {
-        Failure::fatal(
-            format_args!("reading offset {offset} of Kafka topic {}, partition {partition}", record.topic()),
-            cause,
-        )
-    };
+    let attempt = || format!("reading offset {offset} of Kafka topic {}, partition {partition}", record.topic());
+    let fatal = |cause: &str| Failure::fatal(attempt(), cause);
     if offset > OFFSET_MAX {
         return Err(fatal(&format!("offsets above {OFFSET_MAX} are not supported")));
     }
@@ -256,7 +267,7 @@ fn add(router: &mut Router, has_dead_letters: bool, record: &BorrowedMessage<'_>
     batch.origins.extend((0..batch.rows.len() - first).map(|row| (partition, position::of(offset, row))));
     let mut bury = |error: String, cause| {
         if !has_dead_letters {
-            return Err(fatal(&format!("{error} (set dead_letter_topic to go on past such records)")));
+            return Err(fatal(&format!("{error} ({})", how_to_pass(partition, offset))));
         }
         batch.letters.push(Letter { partition, offset, error, record: Some(record.detach()) });
         batch.unsent.push((partition, position::of(offset, 0), Unsent::Diverted(cause)));
@@ -264,16 +275,19 @@ fn add(router: &mut Router, has_dead_letters: bool, record: &BorrowedMessage<'_>
     };
     match taken {
         Ok(Taken::Rows) => {}
-        Ok(Taken::Skipped) => batch.tombstones += 1,
+        Ok(Taken::Skipped) => batch.skipped += 1,
         Ok(Taken::Routed(route, target)) => {
             batch.routed.resize(batch.routed.len().max(route + 1), 0);
             batch.routed[route] += 1;
             match target {
-                Some(target) => batch.targets.resize(batch.rows.len(), target),
+                Some(target) => {
+                    batch.targets.resize(batch.rows.len(), target);
+                    batch.written_ms.resize(batch.rows.len(), record.timestamp().to_millis());
+                }
                 None => batch.unsent.push((partition, position::of(offset, 0), Unsent::Dropped(FILTERED))),
             }
         }
-        Err(Refusal::Stop(failure)) => return Err(failure),
+        Err(Refusal::Stop(failure)) => return Err(failure.during(attempt())),
         Err(Refusal::Bad(error)) => bury(error, "unreadable")?,
         Err(Refusal::NoRoute(error)) => bury(error, "no_route")?,
     }

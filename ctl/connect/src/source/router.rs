@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
 
 use rdkafka::Message;
@@ -13,14 +14,14 @@ use super::decode::{Decoder, Refusal, from_file, json_text};
 use super::target::Target;
 use super::writers::{Questions, Writers};
 use crate::failure::Outcome;
-use crate::manifest::{Condition, Format, Source, Spellings};
+use crate::manifest::{Condition, Format, RecordPlace, Source, Spellings};
 
 /// What has become of a record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Taken {
     /// A source without routes has made rows of it.
     Rows,
-    /// Such a source skips a tombstone.
+    /// Such a source skips a tombstone, and any source the records that `skip` names.
     Skipped,
     /// The route of this number has made rows for that target, or has dropped it.
     Routed(usize, Option<u8>),
@@ -126,6 +127,7 @@ pub(super) struct Router {
     /// One for each target.
     decoders: Vec<Decoder>,
     is_json: bool,
+    skipped: BTreeSet<RecordPlace>,
 }
 
 impl Router {
@@ -155,7 +157,8 @@ impl Router {
             choices.push(Choice { tests, target: target.map(|at| at as u8), within });
         }
         let finders = sought.into_iter().map(|sought| Finder::new(spec, sought, questions));
-        Ok(Self { choices, finders: finders.collect::<Outcome<_>>()?, decoders, is_json: spec.format == Format::Json })
+        let (is_json, skipped) = (spec.format == Format::Json, spec.skip.clone());
+        Ok(Self { choices, finders: finders.collect::<Outcome<_>>()?, decoders, is_json, skipped })
     }
 
     /// Appends all messages of a record, or none. `header` gives the last value of a name.
@@ -166,6 +169,9 @@ impl Router {
         header: impl Fn(&CStr) -> Option<&'a [u8]>,
         rows: &mut Rows,
     ) -> Result<Taken, Refusal> {
+        if self.skipped.contains(&RecordPlace { partition: record.partition(), offset: record.offset() }) {
+            return Ok(Taken::Skipped);
+        }
         let value = record.payload().filter(|value| !(self.is_json && schemas::is_null_payload(value)));
         if self.choices.is_empty() {
             let Some(value) = value else { return Ok(Taken::Skipped) };

@@ -29,6 +29,12 @@ impl Target {
         Ok(targets)
     }
 
+    /// Whether its messages have no event time: the route says so, or has nothing in its records to read one from.
+    pub(super) fn is_untimed(&self) -> bool {
+        let reads_nothing = self.route.is_for_tombstones() || self.layout.bytes() == 0;
+        self.route.untimed || (reads_nothing && self.route.time.is_none())
+    }
+
     /// A mistake in one of its settings.
     pub(super) fn mistake(&self, setting: &str, cause: impl Display) -> Failure {
         let route = self.number.map(|at| format!("routes[{at}].")).unwrap_or_default();
