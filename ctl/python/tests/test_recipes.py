@@ -159,3 +159,50 @@ def test_each_row_is_there_once_after_a_restore_of_an_older_checkpoint(tmp_path)
         local.run("topic", "delete", "purse.paid")
         local.run("checkpoint", "restore", older, store, "--no-journal")
         pipeline.check()
+
+
+@pytest.mark.parametrize("setting", ["delta.enableChangeDataFeed=true", "delta.columnMapping.mode=name", None])
+def test_a_table_that_has_lived_is_followed_from_its_present_rows_in_the_given_order(tmp_path, setting):
+    lake, name, value = str(tmp_path / "lake"), *(setting or "=").split("=")
+
+    def append(ids, **options):
+        # By all columns, which `cents` leads, a key's rows would be in another order.
+        rows = {"cents": [id % 3 for id in ids], "key": ["ann"] * len(ids), "id": ids}
+        more = {"blob": [b"\xff"] * len(ids), "tags": [[id] for id in ids]}
+        write_deltalake(lake, pa.table(rows | more), mode="append", **options)
+
+    no_log = {"delta.logRetentionDuration": "interval 0 seconds"}
+    append([2, 1, 0], configuration=no_log | ({name: value} if "Mapping" in name else {}))
+    append([5, 4, 3])
+    table = DeltaTable(lake)
+    table.delete("id = 4")
+    if "Feed" in name:
+        table.optimize.compact()
+        table.alter.set_table_properties({name: value})
+    table.vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False)
+    table.create_checkpoint()
+    table.cleanup_metadata()
+    assert not (tmp_path / "lake/_delta_log" / f"{0:020}.json").exists()
+
+    with local_cluster() as local, open_bank(local, key_type="text") as cluster:
+        env = os.environ | {"RINGFLEET_CONFIG": str(local.config), "RINGFLEET_CONTEXT": "dev-client"}
+        supervisor, reader, ids = Supervisor(tmp_path), cluster.read_topic("purse.paid"), []
+        supervisor.add("source", [sys.executable, EXAMPLES / "from_delta.py", lake, "purse", "Pay", "id"], env=env)
+
+        def has_sent(count):
+            supervisor.revive()
+            assert not (tmp_path / "source.log").read_text()
+            ids.extend(id for batch in reader.read_batches(timeout=1) for id in batch.to_arrow()["id"].to_pylist())
+            return len(ids) >= count
+
+        try:
+            until("the snapshot", lambda: has_sent(5))
+            supervisor.kill("source")
+            append([8, 7, 6, 0, 0])
+            until("the next version", lambda: has_sent(10))
+            assert ids == [0, 1, 2, 3, 5, 0, 0, 6, 7, 8]
+            DeltaTable(lake).delete("id = 7")
+            assert supervisor.running["source"].wait(60) == 1
+            assert "updates or deletes rows" in (tmp_path / "source.log").read_text()
+        finally:
+            supervisor.kill("source")
