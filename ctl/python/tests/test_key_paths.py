@@ -393,3 +393,29 @@ def test_deploy_declares_a_key_type_and_warns_of_a_handler_that_assumes_another(
     numbered = classes("assumed", CASES["numbers"])["Relay"]
     with pytest.warns(UserWarning, match="tells an int to set `assumed`, which has the key type text"):
         operator.deploy(numbered, reset=True)
+
+
+@pytest.mark.filterwarnings("ignore:.*tells a str to set")
+@pytest.mark.parametrize("name", ["numbers", "integers", "texts"])
+def test_a_query_finds_a_key_that_the_export_shows_as_a_hash(name, operator):
+    case, set = CASES[name], f"{name}_queried"
+    # The hash of -3 has its highest bit clear, and that of -100 has it set.
+    keys = [key for key, _, _ in case.keys] + (["it's"] if name == "texts" else [-3, -100])
+    names = classes(set, case)
+    operator.deploy(names["Target"], shards=2)
+    operator.deploy(names["Relay"], shards=1)
+    for key in keys:
+        operator.tell(names["Relay"], 1, names["Name"](0, key))
+    until(lambda: len(seen(operator, set)) == len(keys))
+
+    def rows(condition, *parameters, **tables):
+        found = operator.sql(f"select key, hashed from {set} {condition}", parameters, tables=tables)
+        return {row["key"]: row["hashed"] for row in found.to_arrow().to_pylist()}
+
+    hashes = {key: rf.key_hash(key) for key in keys}
+    for key in keys:
+        constant = "'" + key.replace("'", "''") + "'" if name == "texts" else key
+        assert rows("where key = ?", key) == rows(f"where key = {constant}") == {key: hashes[key]}
+    assert rows("join wanted on key = id", wanted=pd.DataFrame({"id": keys})) == hashes
+    assert rows("join wanted using (key)", wanted=pa.table({"key": keys})) == hashes
+    assert len(rows("")) == len(keys)

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from .._errors import InvalidError
+from .sql_keys import KeyFinder
 from .types import Table
 
 Parameters: TypeAlias = Sequence[object] | Mapping[str, object] | None
@@ -83,7 +84,8 @@ class Query:
         self._text, self._duckdb, self._arrow = text, duckdb, pyarrow
         # Otherwise a name could stand for a variable of this package.
         self._database = duckdb.connect(config={"python_enable_replacements": False})
-        for name, table in (tables or {}).items():
+        self._tables = dict(tables or {})
+        for name, table in self._tables.items():
             self._database.register(name, table)
         self.sets = sorted(self._table_names() - {name.lower() for name in tables or ()})
 
@@ -96,8 +98,14 @@ class Query:
 
     def run(self, exports: Mapping[str, Table], parameters: Parameters) -> Table:
         try:
-            for name, table in exports.items():
-                self._database.register(name, _without_nan(table.to_arrow()))
+            sets = {name: _without_nan(table.to_arrow()) for name, table in exports.items()}
+            for name, table in sets.items():
+                self._database.register(name, table)
+            values = parameters.values() if isinstance(parameters, Mapping) else parameters or ()
+            finder = KeyFinder(self._database, self._text, values, self._tables | sets)
+            for name, table in {name: finder.named(name, table) for name, table in sets.items()}.items():
+                if table is not None:
+                    self._database.register(name, table)
             result = self._database.sql(self._text, params=parameters)
             return Table(_Result(_with_integers(self._arrow.table(result), result.types)))
         except self._duckdb.Error as error:
