@@ -16,6 +16,7 @@ use ringfleet_runs::{Bundle, Rows, Sharding};
 use crate::batch::{Part, Replies};
 use crate::error::TellError;
 use crate::gathered::Gathered;
+use crate::new_sets::CATCH_UP_LIMIT;
 use crate::session::{Session, SetRoute, Shared, State, Tell};
 use crate::typed::Address;
 
@@ -259,7 +260,7 @@ impl Session {
         messages: &[M],
     ) -> Result<(), ColumnsError> {
         check_lengths(keys, messages)?;
-        let address = self.address::<M, M>(ringfleet_abi::hash::fnv1a32(set.as_bytes())).await;
+        let address = self.address::<M, M>(ringfleet_abi::hash::fnv1a32(set.as_bytes()), set, CATCH_UP_LIMIT).await;
         let Address { set, kind, .. } = address.map_err(|error| ColumnsError::Refused { row: 0, error })?;
         let (mut row, mut payloads) = (0, Vec::new());
         for (mut keys, messages) in keys.chunks(SORTED_MAX).zip(messages.chunks(SORTED_MAX)) {
@@ -291,7 +292,7 @@ impl Session {
         check_lengths(keys, messages)?;
         let (env, mut payloads, tag) = (&self.shared.env, Vec::new(), ringfleet_abi::hash::fnv1a32(set.as_bytes()));
         let (deadline, refused) = (env.now() + limit, |error| ColumnsError::Refused { row: 0, error });
-        let Address { set, kind, .. } = self.address::<M, M>(tag).await.map_err(refused)?;
+        let Address { set, kind, .. } = self.address::<M, M>(tag, set, limit).await.map_err(refused)?;
         encode(messages, &mut payloads);
         let width = payloads.len() / keys.len().max(1);
         let ask = |(row, &key)| Tell { set, key, kind, payload: &payloads[row * width..][..width] };

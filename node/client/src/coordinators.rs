@@ -47,6 +47,9 @@ const DIAL_LIMIT: Duration = Duration::from_millis(600);
 const DIAL_LIMIT_MIN: Duration = Duration::from_millis(100);
 /// Between two tries when a coordinator has answered that it cannot, and between two rounds of the list.
 const PAUSE: Duration = Duration::from_millis(50);
+/// For how long a call passes over a coordinator that has not answered. The others name a killed leader until they have elected
+/// another, which may take a little longer than one dial. A second dial would double the wait.
+const SILENT_FOR: Duration = Duration::from_millis(200);
 
 /// A caller of coordinators; clones share connections.
 #[derive(Clone, Debug)]
@@ -417,7 +420,7 @@ impl Coordinators {
         // Clients that know nothing yet begin at different coordinators.
         let addrs = self.addrs();
         let mut at = self.env.random_below(addrs.len() as u64) as usize;
-        let mut hinted = None;
+        let (mut hinted, mut silent) = (None, None);
         let preferred = self.lock().preferred.clone();
         let mut addr = preferred.unwrap_or_else(|| addrs[at].clone());
         loop {
@@ -441,8 +444,13 @@ impl Coordinators {
                 }
             };
             tracing::debug!(%addr, reason = progress.last, "coordinator gave no answer");
+            if matches!(next, Next::Now) {
+                silent = Some((addr.clone(), self.env.now() + SILENT_FOR));
+            }
+            let is_silent =
+                |other: &String| silent.as_ref().is_some_and(|(it, until)| it == other && self.env.now() < *until);
             let pause = match next {
-                Next::Hint(hint) if hint != addr && hinted != Some(hint.clone()) => {
+                Next::Hint(hint) if hint != addr && !is_silent(&hint) && hinted != Some(hint.clone()) => {
                     // Once in a row: a hint at a leader that is dead must not keep the call from the others.
                     hinted = Some(hint.clone());
                     addr = hint;
@@ -460,8 +468,10 @@ impl Coordinators {
             if pause {
                 self.env.sleep_until(deadline.min(self.env.now() + PAUSE)).await;
             }
-            // The next of the list that is not the one just tried.
-            at += usize::from(addrs[at % addrs.len()] == addr);
+            // The next of the list that is not the one just tried, nor the silent one.
+            let mut rest = addrs.iter().cycle().skip(at % addrs.len()).take(addrs.len());
+            let step = rest.position(|it| *it != addr && !is_silent(it));
+            at += step.unwrap_or_else(|| usize::from(addrs[at % addrs.len()] == addr));
             addr = addrs[at % addrs.len()].clone();
             at += 1;
         }

@@ -60,9 +60,9 @@ pub enum CallError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TellError {
     /// The cluster has no such set. The session has waited briefly for a newer directory.
-    #[error("no set {set} is known to the cluster")]
+    #[error("no set {} is known to the cluster", if *.set == SetId::NONE { "of that name".to_owned() } else { .set.to_string() })]
     NoSuchSet {
-        /// The set.
+        /// The set, or [`SetId::NONE`] if the call gave its name. The session then logs that name as a warning.
         set: SetId,
     },
     /// The key is outside the range of a dense set.

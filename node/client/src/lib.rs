@@ -85,6 +85,7 @@ mod export;
 mod gathered;
 mod key_texts;
 mod link;
+mod new_sets;
 mod operations;
 pub mod packages;
 mod producer;

@@ -78,7 +78,11 @@ impl Session {
     /// # Errors
     /// [`CallError`], also if there is no such set or no node reports its type.
     pub async fn actor_type(&self, set: SetId, timeout: Duration) -> Result<Arc<TypeReport>, CallError> {
-        let directory = self.directory();
+        let deadline = self.shared.env.now() + timeout;
+        if !self.shared.lock().sets.contains_key(&set.0) {
+            Box::pin(self.catch_up(timeout)).await?;
+        }
+        let (directory, timeout) = (self.directory(), deadline - self.shared.env.now());
         let view = directory.sets.iter().find(|view| view.set == set.0);
         let view = view.ok_or_else(|| CallError::Local(TellError::NoSuchSet { set }.to_string()))?;
         let cached = || {

@@ -9,6 +9,7 @@ use ringfleet_actor::{Accepts, AnyMessage};
 
 use crate::columns::alike;
 use crate::error::{TellError, TryTellError};
+use crate::new_sets::CATCH_UP_LIMIT;
 use crate::session::{Session, Shared, State, Tell, check};
 use crate::typed::Address;
 
@@ -68,7 +69,7 @@ impl Session {
     /// # Errors
     /// [`TellError`]. The message was not queued for any shard.
     pub async fn broadcast_to<A: Accepts<M>, M: AnyMessage>(&self, set: &str, message: &M) -> Result<(), TellError> {
-        let Address { set, kind, .. } = self.address::<M, M>(fnv1a32(set.as_bytes())).await?;
+        let Address { set, kind, .. } = self.address::<M, M>(fnv1a32(set.as_bytes()), set, CATCH_UP_LIMIT).await?;
         self.broadcast(set, kind, &message.with_payload(<[u8]>::to_vec)).await
     }
 

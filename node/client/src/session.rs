@@ -31,6 +31,7 @@ use crate::error::{AskError, Asked, ChannelLost, FailedTell, FlushError, Refused
 use crate::gathered::Gathered;
 use crate::key_texts::Call;
 use crate::link::Dialler;
+use crate::new_sets::CATCH_UP_LIMIT;
 use crate::operations::Sites;
 use crate::producer::feed::Feed;
 use crate::recent_texts::RecentTexts;
@@ -43,8 +44,6 @@ use crate::typed::{Address, decode_reply, may_have_grown};
 
 /// Reports of lost channels that wait to be read. Beyond it the oldest are dropped; they stay counted.
 const LOST_EVENTS_MAX: usize = 1024;
-/// How long a tell to a set that is not in the directory waits for a younger directory.
-const SET_WAIT: Duration = Duration::from_secs(2);
 
 /// One message of [`Session::tell_many`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,6 +163,7 @@ pub(crate) struct Shared {
     pub(crate) has_old_node: AtomicBool,
     pub(crate) coordinators: Coordinators,
     pub(crate) type_lookups: Lookups,
+    pub(crate) directory_lookups: Lookups,
     /// The latest timestamp that it has heard, or given to a traced message.
     pub(crate) clock: HlcClock,
     pub(crate) trace_one_in: AtomicU32,
@@ -263,6 +263,7 @@ impl Session {
             has_old_node: AtomicBool::new(false),
             coordinators: coordinators.clone(),
             type_lookups: Lookups::default(),
+            directory_lookups: Lookups::default(),
             clock: HlcClock::default(),
             trace_one_in: AtomicU32::new(0),
             directory: Mutex::new(directory.clone()),
@@ -304,13 +305,14 @@ impl Session {
         self.shared.lock().ended.is_some()
     }
 
-    /// Looks up a set by name. Waits up to two seconds for a set that was just created.
+    /// Looks up a set by name. It finds every set that `apply` has reported, unless no coordinator leads for ten seconds,
+    /// and waits two seconds for one that is being created.
     ///
     /// # Errors
     /// [`TellError`].
     pub async fn set(&self, name: &str) -> Result<SetId, TellError> {
         let tag = ringfleet_abi::hash::fnv1a32(name.as_bytes());
-        self.set_by_tag(tag).await
+        self.set_by_tag(tag, name, CATCH_UP_LIMIT).await
     }
 
     /// Queues a message. Waits while the window is full; use [`Session::flush`] to wait until the message is handled.
@@ -346,7 +348,7 @@ impl Session {
     /// # Errors
     /// [`TellError`]. The message was not queued.
     pub async fn tell_to<A: Accepts<M>, M: AnyMessage>(&self, to: ActorRef<A>, message: &M) -> Result<(), TellError> {
-        let Address { set, kind, .. } = self.address::<M, M>(to.set_tag()).await?;
+        let Address { set, kind, .. } = self.address::<M, M>(to.set_tag(), A::TYPE_NAME, CATCH_UP_LIMIT).await?;
         // Copied only if it has to wait.
         let take = |payload: &[u8]| self.shared.take([Tell { set, key: to.key(), kind, payload }]);
         if message.with_payload(take) == Ok(1) {
@@ -389,7 +391,8 @@ impl Session {
     {
         let deadline = self.shared.env.now() + limit;
         let not_sent = |error| AskError::Refused(RefusedReason::NotSent(error));
-        let Address { set, kind, misreads_reply } = self.address::<M, R>(of.set_tag()).await.map_err(not_sent)?;
+        let Address { set, kind, misreads_reply } =
+            self.address::<M, R>(of.set_tag(), A::TYPE_NAME, limit).await.map_err(not_sent)?;
         let left = deadline - self.shared.env.now();
         let reply = self.ask_bulk(set, of.key(), kind, payload_of(message).payload(), left).await?;
         let narrowed = may_have_grown::<R>(&reply).then(|| self.narrowed(set, &reply, &R::DESCRIPTOR)).flatten();
@@ -461,6 +464,11 @@ impl Session {
 
     /// Waits until there is room in the window, or the session has ended.
     pub(crate) async fn wait_for_room(&self) {
+        self.until(|state| state.slots() < self.shared.window).await;
+    }
+
+    /// Waits until the condition holds, or the session has ended.
+    pub(crate) async fn until(&self, holds: impl Fn(&State) -> bool) {
         loop {
             // Registered before looking: a wake-up between looking and waiting is not missed.
             let progress = self.shared.progress.notified();
@@ -468,53 +476,11 @@ impl Session {
             progress.as_mut().enable();
             {
                 let state = self.shared.lock();
-                if state.slots() < self.shared.window || state.ended.is_some() {
+                if holds(&state) || state.ended.is_some() {
                     return;
                 }
             }
             progress.await;
-        }
-    }
-
-    pub(crate) async fn wait_for_set(&self, set: SetId) -> Result<(), TellError> {
-        let found = self.wait_for(|state| state.sets.contains_key(&set.0).then_some(())).await;
-        found.ok_or_else(|| self.without_set(set))
-    }
-
-    pub(crate) async fn set_by_tag(&self, tag: u32) -> Result<SetId, TellError> {
-        if let Some(&set) = self.shared.lock().tags.get(&tag) {
-            return Ok(set);
-        }
-        self.wait_for(|state| state.tags.get(&tag).copied()).await.ok_or_else(|| self.without_set(SetId::NONE))
-    }
-
-    /// Why a set was not found: a session that has ended hears of no new ones.
-    fn without_set(&self, set: SetId) -> TellError {
-        match &self.shared.lock().ended {
-            Some(reason) => TellError::Ended { reason: reason.clone() },
-            None => TellError::NoSuchSet { set },
-        }
-    }
-
-    /// Waits until the directory has something, for at most [`SET_WAIT`].
-    async fn wait_for<T>(&self, mut look: impl FnMut(&State) -> Option<T>) -> Option<T> {
-        let deadline = self.shared.env.now() + SET_WAIT;
-        loop {
-            let progress = self.shared.progress.notified();
-            let mut progress = std::pin::pin!(progress);
-            progress.as_mut().enable();
-            {
-                let state = self.shared.lock();
-                if let Some(found) = look(&state) {
-                    return Some(found);
-                }
-                if state.ended.is_some() {
-                    return None;
-                }
-            }
-            if self.shared.env.timeout_at(deadline, progress).await.is_err() {
-                return None;
-            }
         }
     }
 }
@@ -597,8 +563,9 @@ impl Shared {
 
     /// Takes over what a directory says.
     pub(crate) fn adopt(&self, directory: &Arc<Directory>) {
-        *self.directory.lock().unwrap_or_else(PoisonError::into_inner) = directory.clone();
         let mut state = self.lock();
+        // Under the state's lock, so that whoever sees the new directory also finds its sets.
+        *self.directory.lock().unwrap_or_else(PoisonError::into_inner) = directory.clone();
         state.sets = self.routes(directory);
         state.names = directory.sets.iter().map(|set| (set.set, (set.name.clone(), set.actor_type.clone()))).collect();
         state.recoveries.see(directory);

@@ -5,6 +5,7 @@
 //! coordinator.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringfleet_abi::SetId;
 use ringfleet_abi::hash::mix64;
@@ -16,6 +17,7 @@ use ringfleet_proto::control::layouts::MessageLayout;
 use ringfleet_proto::control::{Directory, TypeReport};
 
 use crate::error::TellError;
+use crate::new_sets::CATCH_UP_LIMIT;
 use crate::session::Session;
 use crate::single::BulkReply;
 
@@ -64,19 +66,26 @@ pub(crate) fn decode_reply<R: AnyMessage>(reply: &BulkReply, narrowed: Option<&[
 }
 
 impl Session {
-    /// The address of the set with this tag, for a message `M` with a reply `R`.
-    pub(crate) async fn address<M: AnyMessage, R: AnyMessage>(&self, tag: u32) -> Result<Address, TellError> {
+    /// The address of the set with this tag, for a message `M` with a reply `R`. [`Session::set_by_tag`] has the arguments.
+    pub(crate) async fn address<M: AnyMessage, R: AnyMessage>(
+        &self,
+        tag: u32,
+        name: &str,
+        limit: Duration,
+    ) -> Result<Address, TellError> {
         let key = (tag, const { fingerprint::<M, R>() });
         if let Some(&address) = self.shared.lock().addresses.get(&key) {
             return Ok(address);
         }
-        Ok(self.compare(self.set_by_tag(tag).await?, key, &M::DESCRIPTOR, &R::DESCRIPTOR))
+        Ok(self.compare(self.set_by_tag(tag, name, limit).await?, key, &M::DESCRIPTOR, &R::DESCRIPTOR))
     }
 
     /// Whether a set would misread an `M`. One that is gone would not.
     pub(crate) async fn misreads<M: AnyMessage>(&self, set: SetId) -> bool {
-        let Some(tag) = self.directory().sets.iter().find(|it| it.set == set.0).map(|it| it.tag) else { return false };
-        self.address::<M, M>(tag).await.is_ok_and(|it| it.set == set && it.kind != M::DESCRIPTOR.kind)
+        let directory = self.directory();
+        let Some(view) = directory.sets.iter().find(|it| it.set == set.0) else { return false };
+        let address = self.address::<M, M>(view.tag, &view.name, CATCH_UP_LIMIT).await;
+        address.is_ok_and(|it| it.set == set && it.kind != M::DESCRIPTOR.kind)
     }
 
     fn compare(&self, set: SetId, key: (u32, u64), message: &KindDescriptor, reply: &KindDescriptor) -> Address {

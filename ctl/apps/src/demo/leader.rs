@@ -14,6 +14,7 @@ use ringfleet_local::cluster::LocalCluster;
 use crate::driver::half_way::HalfWay;
 use crate::driver::progress::Progress;
 
+const USING: &str = "using the set counter";
 /// How long finding the new leader, applying and using the second set may take.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Counters that are used.
@@ -70,7 +71,7 @@ async fn go_on(
     }
     let applied = app.env.now() - killed_at;
     let used = app.env.timeout(PATIENCE, use_counters(session)).await;
-    let used = used.map_err(|elapsed| CtlError::unreachable("using the second set", elapsed))??;
+    let used = used.map_err(|elapsed| CtlError::unreachable(USING, elapsed))??;
     let what = format!(
         "set counter applied {:.1} s after the kill, {COUNTERS} actors {}",
         applied.as_secs_f64(),
@@ -82,11 +83,10 @@ async fn go_on(
 
 /// Tells every counter something and asks for the sums. Each ask follows its tells on the same channel (C3).
 async fn use_counters(session: &Session) -> CtlResult<bool> {
-    let attempt = "using the second set";
     for key in 0..COUNTERS {
         for add in 1..=ADDS {
             let told = session.tell_to(ActorRef::<Counter>::at(key), &Add { amount: add * (key as i64 + 1) }).await;
-            told.map_err(|error| CtlError::failed(attempt, chain(&error)))?;
+            told.map_err(|error| CtlError::failed(USING, chain(&error)))?;
         }
     }
     let mut right = true;
@@ -94,7 +94,7 @@ async fn use_counters(session: &Session) -> CtlResult<bool> {
         let count: Count = session
             .ask_of(ActorRef::<Counter>::at(key), &Read {}, PATIENCE)
             .await
-            .map_err(|error| CtlError::failed(attempt, chain(&error)))?;
+            .map_err(|error| CtlError::failed(USING, chain(&error)))?;
         let total = (key as i64 + 1) * ADDS * (ADDS + 1) / 2;
         right &= count == Count { total, adds: ADDS as u64 };
     }

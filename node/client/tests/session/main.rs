@@ -549,6 +549,8 @@ fn tells_are_handled_in_order_and_every_ask_ends_once_and_in_its_own_way() {
         assert_eq!(session.tell(SET, 1, TELL, &[0; 66_049]).await, Err(TellError::PayloadLength { bytes: 66_049 }));
         assert_eq!(session.broadcast(SET, TELL, &[0; 513]).await, Err(TellError::PayloadLength { bytes: 513 }));
         assert_eq!(session.tell(SetId(9), 1, TELL, &[]).await, Err(TellError::NoSuchSet { set: SetId(9) }));
+        let unknown = session.set("others").await.map_err(|error| error.to_string());
+        assert_eq!(unknown, Err("no set of that name is known to the cluster".to_owned()));
     });
 }
 
