@@ -9,6 +9,9 @@
 //! the latest. Coordinators come and go: the youngest view says who they are ([`Coordinators::learn`]). The others may go on naming the dead one until they have elected another: an address that has just failed is not
 //! dialled again for `FAILED_FOR`.
 //!
+//! That is too late for a new set, which waits for every node. So a renewal that takes unusually long also asks a second coordinator who
+//! leads, and turns to a successor as soon as a quorum has confirmed it. A leader that is only slow keeps its connection.
+//!
 //! **No leader.** Every node asks around every `ROUND_PAUSE`, and a handshake for each question would take the processors of the
 //! coordinators just when they elect (C10). So the connection to one that says that it does not lead is set aside for the next round.
 //! Other calls that wait on it are made anew, as if it had been closed; and it is closed when any request ends. Should its peer be killed
@@ -32,6 +35,8 @@ const DIAL_LIMIT: Duration = Duration::from_millis(750);
 const FAILED_FOR: Duration = DIAL_LIMIT;
 /// Before the list is tried again from the start.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
+/// Between two questions for the successor of a silent leader.
+const PROBE_PAUSE: Duration = Duration::from_millis(25);
 /// For how long a connection that was set aside is used again: a round of seven coordinators. Nothing says when its peer is killed.
 const ASIDE_FOR: Duration = ROUND_PAUSE.saturating_mul(8);
 
@@ -150,6 +155,75 @@ impl Coordinators {
         limit: Duration,
     ) -> Result<NodeAnswer, Failure> {
         self.call_trying(move || encoded(&make()), limit, DIAL_LIMIT).await
+    }
+
+    /// As [`Coordinators::call_made`], but looks for a successor of the leader once the answer takes far longer than is `usual`.
+    /// `probe` must change nothing, and a coordinator must answer or refuse it only after a quorum has confirmed its leadership.
+    pub(crate) async fn renew(
+        &self,
+        make: impl FnMut() -> NodeRequest + Send,
+        probe: &NodeRequest,
+        usual: Duration,
+        limit: Duration,
+    ) -> Result<NodeAnswer, Failure> {
+        let mut call = std::pin::pin!(self.call_made(make, limit));
+        if let Ok(answer) = self.env.timeout(ROUND_PAUSE + 2 * usual, &mut call).await {
+            return answer;
+        }
+        tokio::select! {
+            biased;
+            answer = &mut call => answer,
+            () = self.turn_to_successor(encoded(probe)?) => call.await,
+        }
+    }
+
+    /// Returns once the connection at hand is closed or replaced. It replaces it itself when another coordinator turns out to lead.
+    async fn turn_to_successor(&self, probe: Bytes) {
+        let (silent, others) = {
+            let current = self.current.lock().await;
+            let Some(silent) = current.connection.clone() else { return };
+            (silent, Vec::from_iter(self.list(&current).into_iter().filter(|addr| *addr != current.addr)))
+        };
+        // By position in `others`, so that each is dialled once.
+        let mut open: Vec<Option<Connection>> = vec![None; others.len()];
+        let mut at = self.env.random_below(others.len().max(1) as u64) as usize;
+        let mut is_hinted = false;
+        while !others.is_empty() && self.current.lock().await.connection.as_ref().is_some_and(|it| it.is_same(&silent))
+        {
+            let asked = async {
+                let other = match open[at].take() {
+                    Some(other) => other,
+                    None => self.connect(&others[at], self.env.now() + DIAL_LIMIT).await.ok()?,
+                };
+                let reply = exchange(probe.clone(), |request| other.call(request, DIAL_LIMIT)).await.ok()?;
+                Some((decode::<NodeReply>(&reply).ok()?, other))
+            };
+            match asked.await {
+                Some((NodeReply::Failed(Failure::NotLeader { leader }), other)) => {
+                    open[at] = Some(other);
+                    let named = leader.and_then(|leader| others.iter().position(|addr| *addr == leader.addr));
+                    // Two that name each other are asked again after a pause.
+                    (at, is_hinted) = (named.unwrap_or(at), named.is_some() && !is_hinted);
+                    if is_hinted {
+                        continue;
+                    }
+                }
+                // Two addresses may lead to one coordinator.
+                Some((NodeReply::Answer(_) | NodeReply::Failed(Failure::Refused(_)), other))
+                    if other.peer() != silent.peer() =>
+                {
+                    let mut current = self.current.lock().await;
+                    if current.forget(&silent, "it has a successor") {
+                        let gone = std::mem::replace(&mut current.addr, others[at].clone());
+                        (current.connection, current.failed) = (Some(other), Some((gone, self.env.now())));
+                        close(&silent);
+                    }
+                    return;
+                }
+                answer => (open[at], at) = (answer.map(|(_, other)| other), (at + 1) % others.len()),
+            }
+            self.env.sleep(PROBE_PAUSE).await;
+        }
     }
 
     async fn call_trying(

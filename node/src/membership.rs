@@ -307,7 +307,13 @@ impl Member {
     async fn renew(self, agent: Option<Arc<Shared>>, requests: mpsc::Sender<Request>) {
         let lease = Duration::from_millis(u64::from(self.joined.lease_ms));
         let period = lease / RENEWALS_PER_LEASE;
-        let (mut measured, mut number) = (None, 0);
+        let (mut measured, mut number, mut usual) = (None, 0, Duration::ZERO);
+        // A leader confirms that it leads before it looks for the session, whether or not that exists.
+        let probe = NodeRequest::LookupSession {
+            incarnation: self.joined.incarnation,
+            session: 0,
+            deadline_ms: millis(REQUEST_DEADLINE),
+        };
         loop {
             if let Some(agent) = &agent {
                 self.wait_while_stuck(agent).await;
@@ -329,8 +335,9 @@ impl Member {
                     deadline_ms: millis(lease),
                 }
             };
-            let outcome = self.coordinators.call_made(make, lease).await;
+            let outcome = self.coordinators.renew(make, &probe, usual, lease).await;
             let answered = self.env.now();
+            usual = answered.saturating_since(sent);
             let mut measure = |reading: ClockReading, quarantine_ms| {
                 number += 1;
                 let sample = measure(number, reading, sent_wall_ms, answered.saturating_since(sent));

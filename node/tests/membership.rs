@@ -305,6 +305,34 @@ fn view_and_lease_follow_when_the_leader_falls_silent() {
     });
 }
 
+#[test]
+fn a_slow_leader_is_left_only_for_one_that_a_quorum_confirms() {
+    for is_confirmed in [false, true] {
+        run_in_virtual_time(async |env| {
+            let (cluster, clock) = (Cluster::new(&env), env.clone());
+            let slow = Coordinator::start(&cluster, "c1", move |request| {
+                let clock = clock.clone();
+                async move {
+                    clock.sleep(Duration::from_millis(400)).await;
+                    leads(&request, 1)
+                }
+            });
+            let other = Coordinator::start(&cluster, "c2", move |request| async move {
+                match request {
+                    _ if !is_confirmed => Some(Err(Failure::Unavailable { message: "no quorum".to_owned() })),
+                    NodeRequest::LookupSession { .. } => {
+                        Some(Err(Failure::refused(RefusalCode::UnknownSession, "none")))
+                    }
+                    request => leads(&request, 1),
+                }
+            });
+            leased(&env, &mut join(&env, &cluster, &[&slow, &other])).await;
+            let has_renewed = other.seen().iter().any(|(_, request)| matches!(request, NodeRequest::Renew { .. }));
+            assert_eq!((has_renewed, slow.dials(), other.dials()), (is_confirmed, 1, 1));
+        });
+    }
+}
+
 /// Found in the profile of `sim --scenario cluster --depth t2`: up to four of five handshakes were of nodes that looked for a leader.
 #[test]
 fn nodes_without_a_leader_do_not_dial_for_every_question() {

@@ -2,6 +2,7 @@
 
 mod cores;
 mod durability;
+mod failover;
 mod fence;
 mod lanes;
 mod many;
