@@ -72,7 +72,8 @@ async fn send(call: &Call, set: &str, key: &str, message: &str, fields: &str) ->
     let set = call.set(&session, set).await?;
     let (kind, layout) = set.handled(message)?;
     let key = call.key(&set, key)?;
-    let payload = encode(&layout, fields).map_err(|error| Code::BadRequest.because(error))?;
+    let payload = encode(&layout.with_removed_fields(&set.ty, message), fields)
+        .map_err(|error| Code::BadRequest.because(error))?;
     call.spend(1)?;
     let key = keys::name(&session, set.id(), &key, call.time_left()).await?;
     let asking = async {

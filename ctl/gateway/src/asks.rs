@@ -44,6 +44,7 @@ async fn ask_on<I>(
 ) -> ApiResult<Vec<Outcome>> {
     let set = call.set(session, set).await?;
     let (kind, layout) = set.handled(message)?;
+    let layout = layout.with_removed_fields(&set.ty, message);
     let sizes = set.ty.replies.iter().chain(&set.ty.handles).map(|it| set.ty.message_bytes(it));
     let (count, reply_bytes) = (items.len(), sizes.max().unwrap_or(0).max(1));
     if count > REPLY_BYTES_MAX / reply_bytes {

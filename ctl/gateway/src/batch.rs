@@ -79,7 +79,8 @@ pub async fn tell<I>(
     let count = items.len();
     check_count(count)?;
     let mut batch = Upload::open(call, set, message).await?;
-    let rows = encode_all(items, (&batch.keys, &batch.layout), encode);
+    let layout = batch.layout.clone().with_removed_fields(&batch.set.ty, message);
+    let rows = encode_all(items, (&batch.keys, &layout), encode);
     let rows = rows.and_then(|rows| call.spend(count).map(|()| rows));
     if let Err(error) = async { batch.queue_all(rows?).await }.await {
         call.tenant.sessions.give_back(batch.queued.borrowed);

@@ -1,8 +1,8 @@
 //! Values to bytes, for every format and path. The bytes start as zeroes, and padding stays zero, as handlers require.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ringfleet_control::Scalar;
+use ringfleet_control::{Scalar, TypeReport};
 use serde_json::Value;
 
 use crate::calendar::TimeValue;
@@ -37,8 +37,33 @@ impl Layout {
         self.encode(&json::parse_values(json).map_err(|error| MessageError::NotJson(error.to_string()))?)
     }
 
+    /// The layout of this message of `ty`, for encoding only: it also accepts the fields that earlier versions had, and drops their values.
+    ///
+    /// So a program that still sends `tip` goes on after a rollback to a version without it, and one that sends `tpi` is still refused.
+    #[must_use]
+    pub fn with_removed_fields(mut self, ty: &TypeReport, message: &str) -> Self {
+        for earlier in ty.earlier_layouts().filter(|it| it.is_read && it.name == message) {
+            self.add_removed_fields(&Self::of_row(&earlier.fields, earlier.bytes.into(), &BTreeMap::new()));
+        }
+        self
+    }
+
+    fn add_removed_fields(&mut self, earlier: &Self) {
+        for old in &earlier.fields {
+            // A member `a.b` of a field `a` would make `flatten` take that field apart.
+            let is_outer = |it: &Field| old.name.strip_prefix(&it.name).is_some_and(|rest| rest.starts_with('.'));
+            if let Some(field) = self.fields.iter_mut().find(|field| field.name == old.name) {
+                field.kind.add_removed_fields(&old.kind);
+            } else if !self.fields.iter().any(is_outer) {
+                self.fields.push(Field::removed(&old.name));
+            }
+        }
+    }
+
     pub(crate) fn example(&self) -> String {
-        self.decode(&vec![0; self.bytes()]).map_or_else(|_| "{}".to_owned(), |value| value.to_string())
+        let mut layout = self.clone();
+        layout.fields.retain(|field| !field.is_removed());
+        layout.decode(&vec![0; self.bytes()]).map_or_else(|_| "{}".to_owned(), |value| value.to_string())
     }
 
     fn put_members(&self, members: Vec<(Cell<'_>, Cell<'_>)>, bytes: &mut [u8]) -> Result<(), MessageError> {
@@ -51,6 +76,9 @@ impl Layout {
         for field in &self.fields {
             let missing = || MessageError::Missing { field: field.name.clone(), expected: field.kind.to_string() };
             let value = given.iter().position(|(name, _)| *name == field.name).map(|at| given.swap_remove(at).1);
+            if field.is_removed() {
+                continue;
+            }
             let value = value.or_else(|| field.has_default().then_some(Cell::Absent)).ok_or_else(missing)?;
             field.put(&value, Punctuation::Plain, &mut bytes[field.range()]).map_err(|misfit| MessageError::Value {
                 field: field.name.clone(),
@@ -59,7 +87,8 @@ impl Layout {
             })?;
         }
         let Some(field) = given.into_iter().map(|(name, _)| name).min() else { return Ok(()) };
-        let names: Vec<_> = self.fields.iter().map(|field| format!("`{}`", field.name)).collect();
+        let names: Vec<_> =
+            self.fields.iter().filter(|it| !it.is_removed()).map(|it| format!("`{}`", it.name)).collect();
         let expected = if names.is_empty() { "no fields".to_owned() } else { names.join(", ") };
         Err(MessageError::Unknown { field, expected })
     }
@@ -80,6 +109,17 @@ impl Layout {
 }
 
 impl Field {
+    /// A field of an earlier version. It has no bytes, and a default of none.
+    fn removed(name: &str) -> Self {
+        let mut field = Self::new(name, 0, Kind::Struct(Layout::new(Vec::new(), 0)));
+        field.default = Some(Vec::new());
+        field
+    }
+
+    fn is_removed(&self) -> bool {
+        self.range().is_empty() && self.default.is_some()
+    }
+
     /// A shortcut for the text of a number that Rust reads as it is. `false`: nothing was written, and [`Field::put`] has to decide.
     #[inline]
     pub fn put_plain_number(&self, text: &str, punctuation: Punctuation, bytes: &mut [u8]) -> bool {
@@ -119,6 +159,23 @@ impl Field {
 }
 
 impl Kind {
+    /// Lets the records inside it accept the members that they had in an `earlier` version.
+    fn add_removed_fields(&mut self, earlier: &Self) {
+        match (self, earlier) {
+            (Self::Struct(layout), Self::Struct(earlier)) => layout.add_removed_fields(earlier),
+            (Self::Tuple(layout), Self::Tuple(earlier)) => {
+                let pairs = layout.fields.iter_mut().zip(&earlier.fields);
+                pairs.for_each(|(field, old)| field.kind.add_removed_fields(&old.kind));
+            }
+            (Self::Array { element: it, .. }, Self::Array { element: old, .. })
+            | (Self::Vector { element: it, .. }, Self::Vector { element: old, .. })
+            | (Self::Optional { value: it, .. }, Self::Optional { value: old, .. })
+            | (Self::Set(it), Self::Set(old))
+            | (Self::Dict(it), Self::Dict(old)) => it.add_removed_fields(old),
+            _ => {}
+        }
+    }
+
     /// Whether a cell stands for no value. NaN is a value of a float, and a marker such as `NA` may be a text or a variant.
     fn is_null(&self, cell: &Cell<'_>) -> bool {
         let is_value = || match (self.required(), cell) {
@@ -461,4 +518,55 @@ fn put_text(text: &str, bytes: &mut [u8]) -> Result<(), NotRead> {
     room.get_mut(..text.len()).ok_or(NotRead::Value)?.copy_from_slice(text.as_bytes());
     length.copy_from_slice(&(text.len() as u16).to_le_bytes());
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfleet_control::{Shape, TypedField};
+    use serde_json::json;
+
+    use super::*;
+
+    const LONG: Shape = Shape::Scalar(Scalar::I64);
+
+    fn record(members: &[(&str, Shape)]) -> Shape {
+        let (mut fields, mut bytes) = (Vec::new(), 0);
+        for (name, shape) in members {
+            fields.push(TypedField { name: (*name).to_owned(), offset_bytes: bytes, shape: shape.clone() });
+            bytes += shape.bytes() as u16;
+        }
+        Shape::Struct { bytes: bytes.next_multiple_of(8), fields }
+    }
+
+    /// A message that has `item` as a nested record, in a list and as an optional value, and then the `rest`.
+    fn message(item: &Shape, rest: &[(&str, Shape)]) -> Layout {
+        let list = Shape::Vector { element: Box::new(item.clone()), capacity: 2, items_offset: 8 };
+        let optional = record(&[("some", item.clone()), ("is_some", Shape::Bool)]);
+        let members = [&[("first", item.clone()), ("items", list), ("last", optional)], rest].concat();
+        let Shape::Struct { bytes, fields } = record(&members) else { unreachable!() };
+        Layout::of_row(&fields, bytes.into(), &BTreeMap::new())
+    }
+
+    #[test]
+    fn removed_fields_are_dropped_at_any_depth_and_misspelt_ones_are_refused() {
+        let earlier = record(&[("cents", LONG), ("tip", LONG)]);
+        let today = message(&record(&[("cents", LONG)]), &[]);
+        let mut layout = today.clone();
+        layout.add_removed_fields(&message(&earlier, &[("gift", earlier.clone()), ("note", LONG)]));
+
+        let item = json!({ "cents": 7 });
+        let plain = json!({ "first": item, "items": [item], "last": item });
+        let item = json!({ "cents": 7, "tip": 1 });
+        let full = json!({ "first": item, "items": [item], "last": item, "gift": item, "note": 3 });
+        assert!(today.encode(&full).is_err());
+        for value in [&full, &plain] {
+            assert_eq!(layout.encode(value).unwrap(), today.encode(&plain).unwrap());
+        }
+        for place in ["", "/first", "/items/0", "/last", "/gift"] {
+            let mut misspelt = full.clone();
+            misspelt.pointer_mut(place).unwrap()["tpi"] = 1.into();
+            let error = layout.encode(&misspelt).unwrap_err().to_string();
+            assert!(error.contains("tpi`, expected") && !error.contains("`tip`"), "{place}: {error}");
+        }
+    }
 }

@@ -30,7 +30,7 @@ pub async fn run(app: &App, args: &BroadcastArgs) -> CtlResult {
     let cluster = app.cluster()?;
     let OpenSet { session, set, ty } = OpenSet::open(&cluster, &attempt, &args.set).await?;
     let handled = types::handled(&ty, &args.message).map_err(|error| error.during(&attempt))?;
-    let payload = Layout::of_message(&ty, handled).encode_text(&fields);
+    let payload = Layout::of_message(&ty, handled).with_removed_fields(&ty, &handled.name).encode_text(&fields);
     let payload = payload.map_err(|error| CtlError::usage(format!("building the message {}", handled.name), error))?;
     let sent = session.broadcast(set.set_id(), handled.kind, &payload).await;
     sent.map_err(|error| CtlError::refused(&attempt, chain(&error)))?;

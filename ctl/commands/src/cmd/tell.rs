@@ -85,6 +85,7 @@ async fn encode(app: &App, cluster: &Cluster, args: &TellArgs, fields: &str) -> 
     keys.within(&set).parse(&args.key).map_err(|error| CtlError::refused("finding the actor", error))?;
     let handled = types::handled(&ty, &args.message)?;
     let payload = Layout::of_message(&ty, handled)
+        .with_removed_fields(&ty, &handled.name)
         .encode_text(fields)
         .map_err(|error| CtlError::usage(format!("building the message {}", handled.name), error))?;
     let kind = handled.kind;
