@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ringfleet_config::warnings::is_running;
 use ringfleet_proto::control::connectors::ConnectorReport;
 use ringfleet_proto::control::drops::{Drops, MINUTE_MS};
 use ringfleet_proto::control::{NodeInfo, NodeState, SetInfo};
@@ -79,7 +80,7 @@ fn of_conditions(node: &NodeInfo, sets: &[SetInfo]) -> Option<Finding> {
 
 /// The user has the rows that a source diverts, so those are only ever a warning.
 pub(crate) fn of_source(report: &ConnectorReport) -> Option<Finding> {
-    if ["stopped", "failed", "silent"].contains(&report.state.as_str()) {
+    if !is_running(report) {
         return None;
     }
     let (verb, drops, is_problem) = match report.drops.filter(Drops::is_notable) {

@@ -1,4 +1,4 @@
-//! Recovery groups as `status`, `describe set` and `apply` show them.
+//! Recovery groups as `status` and `describe set` show them.
 
 use indicatif::HumanBytes;
 use ringfleet_client::CallError;
@@ -7,7 +7,7 @@ use ringfleet_proto::control::{AdminAnswer, AdminVerb, RefusalCode};
 
 use crate::app::{Cluster, call_error, unexpected};
 use crate::error::CtlResult;
-use crate::out::{self, thousands};
+use crate::out::thousands;
 
 /// A checkpoint is overdue after this many intervals and [`OVERDUE_MARGIN_MS`]. The alert uses the same bound.
 const OVERDUE_INTERVALS: u64 = 3;
@@ -22,18 +22,6 @@ pub async fn list(cluster: &Cluster) -> CtlResult<Vec<GroupInfo>> {
         Err(CallError::Refused(refusal)) if refusal.code == RefusalCode::UpgradeRequired => Ok(Vec::new()),
         Err(error) => Err(call_error(attempt, &error)),
     }
-}
-
-/// Prints the warnings that concern these sets. The sets are applied already, so a failure to ask is not an error.
-pub async fn warn(cluster: &Cluster, sets: &[&str]) {
-    let mut warnings = std::collections::BTreeSet::new();
-    for GroupInfo { sets: members, warnings: all, .. } in list(cluster).await.unwrap_or_default() {
-        let is_named = |warning: &str, set: &str| warning.contains(&format!("set `{set}`"));
-        let concerns =
-            |warning: &String| sets.iter().any(|&set| members.iter().any(|own| own == set) || is_named(warning, set));
-        warnings.extend(all.into_iter().filter(concerns));
-    }
-    warnings.iter().for_each(|warning| out::say(format_args!("warning: {warning}")));
 }
 
 /// A duration, as precise as people read it.

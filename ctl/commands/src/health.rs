@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use indicatif::HumanBytes;
 use ringfleet_client::CallError;
 use ringfleet_client::topics::TopicError;
+use ringfleet_config::warnings::{self, Unstored};
 use ringfleet_proto::control::connectors::{ConnectorReport, ConnectorVerb};
 use ringfleet_proto::control::durability::GroupInfo;
 use ringfleet_proto::control::topics::TopicInfo;
@@ -71,6 +72,8 @@ pub(crate) struct ClusterState {
     pub connectors: Vec<ConnectorReport>,
     /// The sets and sources that drop too much.
     dropping: Vec<Finding>,
+    /// The sets whose messages a durable topic does not store.
+    unstored: Vec<Unstored>,
     now_s: u64,
 }
 
@@ -150,14 +153,15 @@ impl ClusterState {
         )?;
         let now_s = cluster.env.wall_ms() / 1000;
         let (waiting, safe_gpus) = (BTreeMap::new(), safe_gpus(cluster, &nodes).await);
-        // Only durable sets have sources. Coordinators of earlier releases keep no reports.
-        let connectors = if groups.is_empty() {
+        // Only durable sets have sources, and only durable topics have sinks. Coordinators of earlier releases keep no reports.
+        let connectors = if groups.is_empty() && topics.is_empty() {
             Vec::new()
         } else {
             cluster.client.connectors(ConnectorVerb::List, cluster.time_left()).await.unwrap_or_default()
         };
         let mut dropping = drops::of_sets(cluster, &nodes, &sets).await;
         dropping.extend(connectors.iter().filter_map(drops::of_source));
+        let unstored = warnings::unstored(&cluster.client, &topics, &sets, cluster.time_left()).await;
         let mut state = Self {
             status,
             nodes,
@@ -170,6 +174,7 @@ impl ClusterState {
             safe_gpus,
             connectors,
             dropping,
+            unstored,
             now_s,
         };
         let mut named: Vec<_> = state.sets.iter().filter_map(|set| Some((state.is_stalled(set.set)?, set))).collect();
@@ -207,7 +212,9 @@ impl ClusterState {
                 list.push(format!("set {}: {}", set.document.metadata.name, cause.replace(char::is_control, " ")));
             }
         }
-        for Finding { is_problem, text } in &self.dropping {
+        problems.extend(self.connectors.iter().filter_map(connector_problem));
+        let unstored = self.unstored.iter().map(|it| unstored_finding(it, &self.topics, &self.connectors));
+        for Finding { is_problem, text } in Vec::from_iter(unstored).iter().chain(&self.dropping) {
             let list = if *is_problem { &mut problems } else { &mut warnings };
             list.push(text.clone());
         }
@@ -268,6 +275,26 @@ async fn safe_gpus(cluster: &Cluster, nodes: &[NodeInfo]) -> BTreeMap<u64, Vec<S
     join_all(asked).await.into_iter().flatten().collect()
 }
 
+/// A source that does not run leaves its set without messages, and a sink its destination. One that was stopped in order is meant to.
+fn connector_problem(report: &ConnectorReport) -> Option<String> {
+    let ConnectorReport { name, state, end, .. } = report;
+    let effect = if report.is_source {
+        format!("set {end} may lack its messages")
+    } else {
+        format!("topic {end} may not reach its destination")
+    };
+    let reason = report.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    let is_stuck = ["retrying", "failed", "silent"].contains(&state.as_str());
+    is_stuck.then(|| out::escape_controls(&format!("connector {name} is in the state {state}, so {effect}{reason}")))
+}
+
+/// Messages that a topic does not store are a problem once a sink or a named subscriber expects them.
+fn unstored_finding(unstored: &Unstored, topics: &[TopicInfo], connectors: &[ConnectorReport]) -> Finding {
+    let has_subscriber = topics.iter().any(|it| it.spec.name == unstored.topic && !it.subscribers.is_empty());
+    let has_sink = connectors.iter().any(|it| !it.is_source && it.end == unstored.topic && warnings::is_running(it));
+    Finding { is_problem: (has_subscriber || has_sink) && !unstored.may_be_meant, text: unstored.text.clone() }
+}
+
 fn set_problem(set: &SetInfo) -> Option<String> {
     let (name, shards) = (&set.document.metadata.name, counted(set.pending, "pending shard")?);
     let cause = set.placement_problem.as_deref().unwrap_or("no node can take them");
@@ -318,6 +345,7 @@ mod tests {
             safe_gpus: BTreeMap::new(),
             connectors: Vec::new(),
             dropping: Vec::new(),
+            unstored: Vec::new(),
             now_s: NOW_S,
         }
     }

@@ -11,6 +11,7 @@ pub mod actor_types;
 pub mod app;
 pub mod args;
 pub mod cmd;
+mod dependents;
 mod device_code;
 pub mod devices;
 pub mod document;

@@ -19,6 +19,8 @@ pub mod traces;
 #[doc(hidden)]
 pub mod user_dirs;
 #[doc(hidden)]
+pub mod warnings;
+#[doc(hidden)]
 pub mod whole;
 #[doc(hidden)]
 pub mod yaml;

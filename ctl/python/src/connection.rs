@@ -11,6 +11,7 @@ use ringfleet_config::by_name::{NamedSet, check_topic, explain};
 use ringfleet_config::connect::ConnectOptions;
 use ringfleet_config::dead_rows::DeadRows;
 use ringfleet_config::keys;
+use ringfleet_config::warnings::{self, Changed};
 use ringfleet_config::whole::{Caller, Options};
 use ringfleet_records::whole::Consent;
 use ringfleet_records::{Cell, KeyForm};
@@ -122,7 +123,10 @@ pub fn key_form(text: &str) -> Result<KeyForm> {
 
 fn encode(set: &NamedSet, message: &str, fields: &Cell<'_>) -> Result<(u16, Vec<u8>)> {
     let (kind, layout) = set.handled(message)?;
-    Ok((kind, layout.encode_cell(fields).map_err(|error| Kind::Invalid.because(format!("{message}: {error}")))?))
+    // Most messages have today's fields, and need no look at the earlier layouts.
+    let payload =
+        layout.encode_cell(fields).or_else(|_| layout.with_removed_fields(&set.ty, message).encode_cell(fields));
+    Ok((kind, payload.map_err(|error| Kind::Invalid.because(format!("{message}: {error}")))?))
 }
 
 #[pyclass(frozen, module = "ringfleet._native")]
@@ -360,7 +364,9 @@ impl Connection {
     ) -> PyResult<Pending> {
         let (cluster, set) = (self.0.clone(), manifest.map(deploy::definition).transpose()?);
         Ok(Pending::new(async move {
-            deploy::deploy(&cluster, (&name, &package, &note), &options, set).await.map(Output::of)
+            let version = deploy::deploy(&cluster, (&name, &package, &note), &options, set).await?;
+            let changed = Changed { actor_type: Some(&name), ..Changed::default() };
+            Ok(Output::of(version).warning(warnings::after(cluster.client()?, changed, cluster.timeout).await))
         }))
     }
 

@@ -1,12 +1,13 @@
 //! One operation, waited for by a thread or by an event loop.
 
+use std::ffi::CString;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use pyo3::IntoPyObjectExt;
-use pyo3::exceptions::PyRuntimeError;
+use pyo3::exceptions::{PyRuntimeError, PyUserWarning};
 use pyo3::prelude::*;
 use pyo3_async_runtimes::tokio::get_runtime;
 use ringfleet_env::Env;
@@ -44,6 +45,16 @@ impl Output {
 
     pub fn none() -> Self {
         Self(Box::new(|py| Ok(py.None())))
+    }
+
+    /// The same result, after a `UserWarning` for each text. A blocking call attributes those to the caller of the library's method.
+    pub fn warning(self, texts: impl IntoIterator<Item = String> + Send + 'static) -> Self {
+        Self(Box::new(|py| {
+            for text in texts {
+                PyErr::warn(py, &py.get_type::<PyUserWarning>(), &CString::new(text)?, 2)?;
+            }
+            (self.0)(py)
+        }))
     }
 
     fn raising(error: Error) -> Self {

@@ -38,9 +38,13 @@ pub enum Shutdown {
 }
 
 impl Groups {
-    /// The recovery groups, by name.
-    pub(crate) fn infos(&self, placement: &Placement) -> Vec<GroupInfo> {
-        let edges = if self.by_name.is_empty() { Vec::new() } else { message_edges(placement) };
+    /// The recovery groups, by name. `uploaded` has each uploaded type with the tag of each set that its handlers name.
+    pub(crate) fn infos<'a>(
+        &self,
+        placement: &'a Placement,
+        uploaded: impl Iterator<Item = (&'a str, u32)>,
+    ) -> Vec<GroupInfo> {
+        let edges = if self.by_name.is_empty() { Vec::new() } else { message_edges(placement, uploaded) };
         let info = |(name, group): (&String, &Group)| GroupInfo {
             name: name.clone(),
             prefix: group.prefix.clone(),
@@ -217,11 +221,15 @@ impl Group {
 }
 
 /// Pairs of different active sets of which the first sends to the second, as far as the handlers' code shows it.
-fn message_edges(placement: &Placement) -> Vec<(&SetRecord, &SetRecord)> {
+fn message_edges<'a>(
+    placement: &'a Placement,
+    uploaded: impl Iterator<Item = (&'a str, u32)>,
+) -> Vec<(&'a SetRecord, &'a SetRecord)> {
     let mut tags: BTreeMap<&str, BTreeSet<u32>> = BTreeMap::new();
     for (actor_type, named) in placement.members().alive().flat_map(|member| &member.placement.profile.sends) {
         tags.entry(actor_type).or_default().extend(named);
     }
+    uploaded.for_each(|(actor_type, tag)| _ = tags.entry(actor_type).or_default().insert(tag));
     let active = || placement.sets().all().filter(|set| set.state == SetState::Active);
     let mut edges = Vec::new();
     for from in active() {

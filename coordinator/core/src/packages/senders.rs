@@ -159,6 +159,14 @@ impl Party<'_> {
 }
 
 impl Packages {
+    /// Each uploaded type with the tag of each set that the handlers of its current version name.
+    pub(crate) fn named_sets(&self) -> impl Iterator<Item = (&str, u32)> {
+        self.by_name.iter().flat_map(|(name, ty)| {
+            let sends = ty.current.iter().filter_map(|it| it.description.as_ref()?.sends.as_ref()).flatten();
+            sends.filter_map(|(_, to)| if let Recipient::Set(tag) = to { Some((name.as_str(), *tag)) } else { None })
+        })
+    }
+
     /// The versions of an uploaded type that run or may be about to, or the builds of a linked one.
     fn codes<'a>(&'a self, name: &str, placement: &'a Placement) -> Vec<Code<'a>> {
         if let Ok(ty) = self.known(name) {

@@ -336,7 +336,7 @@ impl ClusterState {
     /// The recovery groups, by name.
     #[must_use]
     pub fn group_infos(&self) -> Vec<GroupInfo> {
-        self.groups.infos(&self.placement)
+        self.groups.infos(&self.placement, self.packages.named_sets())
     }
 
     /// Whether a node is stopping that may need a final checkpoint.

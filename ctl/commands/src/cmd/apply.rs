@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ringfleet_client::topics::{TopicChange, TopicSpec};
+use ringfleet_config::warnings::Changed;
 use ringfleet_proto::control::tenants::full_name;
 use ringfleet_proto::control::{ActorSet, AdminAnswer, PlacementPolicy, SetChange, SetDefinition, SetInfo, SetState};
 use serde::Serialize;
@@ -11,9 +12,9 @@ use serde::Serialize;
 use crate::app::{App, Cluster, executed, unexpected};
 use crate::cmd::migrate::rebalance::wait_still;
 use crate::cmd::topic;
-use crate::document;
 use crate::error::{CtlError, CtlResult, Exit};
 use crate::out;
+use crate::{dependents, document};
 
 /// Between two looks at whether a set is in effect.
 const POLL: Duration = Duration::from_millis(20);
@@ -123,11 +124,8 @@ pub async fn run(app: &App, args: &ApplyArgs) -> CtlResult {
         return ended;
     }
     cluster.deadline = app.env.now() + app.global.deadline;
-    crate::groups::warn(&cluster, &done.iter().map(|applied| applied.name.as_str()).collect::<Vec<_>>()).await;
-    if !names.is_empty() {
-        let known = topic::all(&cluster).await.unwrap_or_default();
-        known.iter().filter(|known| names.contains(&known.spec.name)).for_each(topic::warn);
-    }
+    let sets = Vec::from_iter(done.iter().map(|applied| applied.name.as_str()));
+    dependents::warn_after(&cluster, Changed { sets: &sets, topics: &names, actor_type: None }).await;
     lines.extend(done.into_iter().map(Line::Set));
     out::print(app.global.output, &lines, |lines| lines.iter().map(Line::text).collect())?;
     ended.map_err(|error| match error.exit {

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use clap::{Args, Subcommand};
+use ringfleet_config::warnings::{self, Unstored};
 use ringfleet_connect::{Connector, Options, State, Status};
 use ringfleet_proto::control::connectors::{self, ConnectorReport};
 use ringfleet_proto::control::rows::total;
@@ -14,7 +15,7 @@ use crate::files::count;
 use crate::groups;
 use crate::out::{self, Table, escape_controls, thousands};
 use crate::settings::asked_to_stop;
-use crate::{document, drops, http, node_store};
+use crate::{dependents, document, drops, http, node_store, query};
 
 /// The subcommands of `connector`.
 #[derive(Debug, Subcommand)]
@@ -54,7 +55,7 @@ pub struct StatusArgs {
     /// The --http address of one `connector run` [default: all that report to the cluster].
     #[arg(value_name = "HOST:PORT")]
     address: Option<String>,
-    /// Exit with 1 if a connector is starting, retrying, failed or silent, or has dropped over a tenth of its rows for a minute.
+    /// Exit with 1 if a connector is starting, retrying, failed or silent, has dropped over a tenth of its rows for a minute, or misses a set's messages.
     #[arg(long)]
     check: bool,
 }
@@ -117,6 +118,16 @@ pub(crate) async fn reports(cluster: &Cluster) -> CtlResult<Vec<ConnectorReport>
     listed.map_err(|error| call_error("listing connectors", &error))
 }
 
+/// The sets whose messages never reach one of these sinks.
+async fn unstored(cluster: &Cluster, reports: &[ConnectorReport]) -> Vec<Unstored> {
+    let (topics, sets) = tokio::join!(super::topic::all(cluster), query::sets(cluster));
+    let mut topics = topics.unwrap_or_default();
+    topics.retain(|topic| {
+        reports.iter().any(|it| !it.is_source && it.end == topic.spec.name && warnings::is_running(it))
+    });
+    warnings::unstored(&cluster.client, &topics, &sets.unwrap_or_default(), cluster.time_left()).await
+}
+
 async fn status(app: &App, args: &StatusArgs) -> CtlResult {
     let reports = if let Some(address) = &args.address {
         let address = address.trim_start_matches("http://").trim_end_matches('/');
@@ -128,8 +139,16 @@ async fn status(app: &App, args: &StatusArgs) -> CtlResult {
         out::print(app.global.output, &statuses, |_| table(&reports))?;
         reports
     } else {
-        let reports = reports(&app.cluster()?).await?;
+        let cluster = app.cluster()?;
+        let reports = reports(&cluster).await?;
         out::print(app.global.output, &reports, |reports| table(reports))?;
+        if reports.iter().any(|it| !it.is_source) {
+            let unstored = unstored(&cluster, &reports).await;
+            if let Some(it) = unstored.iter().find(|it| args.check && !it.may_be_meant) {
+                return Err(CtlError::failed("checking the connectors", it.text.clone()));
+            }
+            unstored.iter().for_each(|it| dependents::warn(&it.text));
+        }
         reports
     };
     let sound = [State::Running.name(), State::Backpressure.name(), "stopped"];

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
+use ringfleet_proto::control::connectors::ConnectorReport;
 use ringfleet_proto::control::{AdminAnswer, AdminVerb};
 use serde::Serialize;
 
 use crate::app::{App, Cluster, call_error, unexpected};
 use crate::error::{CtlError, CtlResult};
-use crate::out;
+use crate::{dependents, out};
 
 /// Between two looks at whether a set is gone.
 const POLL: Duration = Duration::from_millis(50);
@@ -35,6 +36,9 @@ struct Deleted {
 /// Deletes the set with all its actors.
 pub async fn run(app: &App, args: &DeleteArgs) -> CtlResult {
     let cluster = app.cluster()?;
+    let loses_set =
+        |it: &ConnectorReport| (it.is_source && it.end == args.set).then(|| format!("loses its set {}", it.end));
+    dependents::warn_of_connectors(&cluster, loses_set).await;
     delete_with(&cluster, &args.set, !args.no_wait, args.force).await?;
     let deleted = Deleted { name: args.set.clone(), gone: !args.no_wait };
     out::print(app.global.output, &deleted, |d| format!("{} {}\n", d.name, if d.gone { "deleted" } else { "deleting" }))

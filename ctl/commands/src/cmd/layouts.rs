@@ -26,16 +26,30 @@ pub(super) async fn current_package(cluster: &Cluster, name: &str) -> CtlResult<
     cluster.client.type_package(name, ty.version, timeout).await.map(Some).map_err(failed)
 }
 
-/// The package as the successor of the version that has sets.
+/// What a successor of the `running` version does to programs that still use the running one's messages.
+fn client_warnings(running: &TypeReport, new: &Successor) -> Vec<String> {
+    let refused = new.retired.iter().map(|it| format!("a client that still sends {it} will be refused"));
+    let shortened = running.replies.iter().filter_map(|old| {
+        let kept = new.report.layout_of(new.report.replies.iter().find(|it| it.name == old.name)?);
+        let lost = running.layout_of(old).fields.into_iter().filter(|it| kept.field(&it.name).is_none());
+        let lost = Vec::from_iter(lost.map(|it| format!("`{}`", it.name))).join(", ");
+        (!lost.is_empty())
+            .then(|| format!("a client or sink that reads {lost} of `{}` will no longer get that", old.name))
+    });
+    refused.chain(shortened).collect()
+}
+
+/// The package as the successor of the version that has sets, and the warnings for its clients.
 pub(super) async fn plan(
     cluster: &Cluster,
     attempt: &str,
     new: &Package,
     options: &ChangeOptions,
-) -> CtlResult<Successor> {
+) -> CtlResult<(Successor, Vec<String>)> {
     let (types, bytes) = (reports(cluster).await?, new.to_bytes());
-    let inheritance = Inheritance::of(types.iter().find(|ty| ty.name == new.program.name), true, options);
-    Candidate::new(&bytes)
-        .and_then(|it| it.inherit(&bytes, &inheritance))
-        .map_err(|cause| CtlError::refused(attempt, cause))
+    let running = types.iter().find(|ty| ty.name == new.program.name);
+    let successor = Candidate::new(&bytes).and_then(|it| it.inherit(&bytes, &Inheritance::of(running, true, options)));
+    let successor = successor.map_err(|cause| CtlError::refused(attempt, cause))?;
+    let warnings = running.map(|running| client_warnings(running, &successor)).unwrap_or_default();
+    Ok((successor, warnings))
 }

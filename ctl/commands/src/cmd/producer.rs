@@ -3,10 +3,12 @@
 use clap::Subcommand;
 use ringfleet_client::event_time::END_MS;
 use ringfleet_client::{PartitionInfo, ProducerError, ProducerInfo};
+use ringfleet_proto::control::connectors::ConnectorReport;
 use ringfleet_records::read::Moment;
 use serde_json::{Value, json};
 
 use crate::app::App;
+use crate::dependents;
 use crate::error::{CtlError, CtlResult};
 use crate::groups::timestamp;
 use crate::out::{self, Table};
@@ -25,6 +27,9 @@ pub enum ProducerVerb {
         set: String,
         /// Name of the producer.
         name: String,
+        /// Also forget the producer of a warmed history, although sources would then apply that history's rows again.
+        #[arg(long)]
+        force: bool,
     },
     /// Set a producer's watermark back, or open its event time again. Its positions stay.
     SetWatermark {
@@ -67,9 +72,16 @@ pub async fn run(app: &App, verb: &ProducerVerb) -> CtlResult {
             let producers = listed.map_err(|error| explain(&format!("listing the producers of {set}"), &error))?;
             out::print(app.global.output, &producers.iter().map(to_json).collect::<Vec<_>>(), |_| table(&producers))
         }
-        ProducerVerb::Forget { set, name } => {
+        ProducerVerb::Forget { set, name, force } => {
             let attempt = format!("forgetting producer {name}");
             super::audit::announce(&cluster, &attempt, "forget_producer", format!("{set} {name}")).await?;
+            if !force {
+                let listed = cluster.client.producers(set, timeout).await.map_err(|error| explain(&attempt, &error))?;
+                check_no_history(&listed, name).map_err(|cause| CtlError::refused(&attempt, cause))?;
+            }
+            let consequence = "exits when its name is forgotten; started again, it applies its whole topic once more";
+            dependents::warn_of_connectors(&cluster, |it| is_source_of(it, set, name).then(|| consequence.into()))
+                .await;
             let forgotten = cluster.client.forget_producer(set, name, timeout).await;
             if !forgotten.map_err(|error| explain(&attempt, &error))? {
                 return Err(CtlError::refused(
@@ -93,6 +105,11 @@ pub async fn run(app: &App, verb: &ProducerVerb) -> CtlResult {
         ProducerVerb::HandOver { set, name } => {
             let attempt = format!("handing the watermark to {name}");
             super::audit::announce(&cluster, &attempt, "hand_over_watermark", format!("{set} {name}")).await?;
+            let listed = cluster.client.producers(set, timeout).await.map_err(|error| explain(&attempt, &error))?;
+            if let Some(owner) = listed.iter().find(|it| it.owns_watermark && it.name != *name) {
+                let exits = |it: &_| is_source_of(it, set, &owner.name).then(|| "exits without the watermark".into());
+                dependents::warn_of_connectors(&cluster, exits).await;
+            }
             let changed = cluster.client.hand_over_watermark(set, name, timeout).await;
             let time_ms = changed.map_err(|error| explain(&attempt, &error))?;
             out::print(app.global.output, &json!({ "set": set, "name": name, "watermark_ms": time_ms }), |_| {
@@ -100,6 +117,23 @@ pub async fn run(app: &App, verb: &ProducerVerb) -> CtlResult {
             })
         }
     }
+}
+
+/// Sources and loads learn from the producer of a warmed history where that history ends.
+fn check_no_history(producers: &[ProducerInfo], name: &str) -> Result<(), String> {
+    let Some(end_ms) = producers.iter().find(|it| it.name == name).and_then(|it| it.history_end_ms) else {
+        return Ok(());
+    };
+    Err(format!(
+        "it has warmed the set up to {}, and sources and loads skip their earlier rows only while it is known; without it they would \
+         apply those rows a second time, and a source with `after_warm` would wait for a new history. Give --force to accept that",
+        timestamp(end_ms)
+    ))
+}
+
+/// Whether a connector is the producer of this name, which for a Kafka source is `kafka/CONNECTOR/TOPIC`.
+fn is_source_of(connector: &ConnectorReport, set: &str, producer: &str) -> bool {
+    connector.is_source && connector.end == set && producer.starts_with(&format!("kafka/{}/", connector.name))
 }
 
 /// The offsets at which a Kafka source resumes and ends. Its position is an offset above 20 bits that number a record's rows from 1.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use ringfleet_actor::loaded::explain as explain_package;
 use ringfleet_client::packages::{ChangeOptions, NewType, TypeError, UpgradeIs, UploadedType};
+use ringfleet_config::warnings::Changed;
 use ringfleet_ir::package::{BYTES_MAX, Package, Plan};
 use ringfleet_proto::control::RefusalCode;
 use serde::Serialize;
@@ -13,6 +14,7 @@ use serde_json::json;
 
 use super::histories;
 use crate::app::{App, Cluster, call_error, executed};
+use crate::dependents;
 use crate::error::{CtlError, CtlResult};
 use crate::out::{self, Table};
 
@@ -221,7 +223,7 @@ impl Change<'_> {
         let failed = |error| explain(&self.attempt, error);
         if let Some(before) = self.before.as_ref().filter(|ty| !ty.sets.is_empty() && ty.version > 0 && !args.recreate)
         {
-            let messages = super::layouts::plan(cluster, &self.attempt, self.new, &options).await?;
+            let (messages, warnings) = super::layouts::plan(cluster, &self.attempt, self.new, &options).await?;
             let planned = histories::plan(cluster, &self.attempt, before, (self.new, self.retained), &options).await?;
             planned.routes.iter().take(1).flat_map(|(_, route)| &route.hops).for_each(|hop| outcome.add(&hop.plan));
             outcome.notes.splice(..0, histories::notes(&planned));
@@ -231,13 +233,28 @@ impl Change<'_> {
                 out::print(app.global.output, &outcome, Outcome::render)?;
                 return Err(CtlError::refused(&self.attempt, problem));
             }
+            warnings.iter().for_each(|warning| dependents::warn(warning));
+        }
+        if args.recreate {
+            dependents::warn_of_connectors(cluster, |it| {
+                let is_reset = it.is_source && outcome.sets.contains(&it.end);
+                is_reset.then(|| format!("loses its positions with set {}, so it starts anew", it.end))
+            })
+            .await;
         }
         outcome.version = Some(switch(options).await.map_err(failed)?);
+        // The switch does not count against the deadline.
+        let later = || Cluster {
+            client: cluster.client.clone(),
+            env: cluster.env.clone(),
+            deadline: app.env.now() + app.global.deadline,
+        };
         for set in outcome.sets.iter().filter(|_| args.recreate && !args.dry_run) {
-            let (client, env) = (cluster.client.clone(), cluster.env.clone());
-            let cluster = Cluster { client, env, deadline: app.env.now() + app.global.deadline };
-            let ready = super::apply::wait_in_effect(&cluster, set).await;
+            let ready = super::apply::wait_in_effect(&later(), set).await;
             ready.map_err(|error| executed(error.during(&self.attempt), &format!("{set} is recreated")))?;
+        }
+        if !args.dry_run && !outcome.sets.is_empty() {
+            dependents::warn_after(&later(), Changed { actor_type: Some(&outcome.name), ..Changed::default() }).await;
         }
         out::print(app.global.output, &outcome, Outcome::render)
     }

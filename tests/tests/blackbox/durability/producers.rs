@@ -9,6 +9,7 @@ use ringfleet::local::{Kind, LocalConfig};
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
 use ringfleet_client::{Producer, ProducerError};
 use ringfleet_env::Env;
+use ringfleet_proto::control::connectors::{ConnectorReport, ConnectorVerb};
 use ringfleet_proto::control::{AdminVerb, Durability, KeyType, Keys};
 use ringfleet_proto::producer::{NAMES_MAX, PARTITIONS_MAX};
 use ringfleet_seed::Rng;
@@ -60,6 +61,37 @@ async fn restart_nodes(cluster: &mut TestCluster) -> Result<()> {
         cluster.local.kill(&name).await?;
     }
     start_nodes(cluster).await
+}
+
+#[test]
+fn a_command_names_the_running_source_that_it_breaks_and_one_that_has_failed_is_a_problem() {
+    run(async |env| {
+        let cluster = TestCluster::start(&env, BINARY, small).await?;
+        apply_counters(&cluster, Durability::Journal, HOUR_MS)?;
+        for name in ["kafka/in/adds", "nightly"] {
+            let mut producer = cluster.client.producer("counter", name, PATIENCE).await?;
+            send(&mut producer, 0..1).await?;
+            producer.flush().await?;
+        }
+        for (state, arguments, expected_code, expected) in [
+            ("running", "status --check", 0, None),
+            ("stopped", "status --check", 0, None),
+            ("failed", "status --check", 1, Some("is in the state failed, so set counter may lack its messages")),
+            ("running", "producer forget counter nightly", 0, None),
+            ("running", "producer forget counter kafka/in/adds", 0, Some("is running, and exits when its name is")),
+            ("running", "delete counter", 0, Some("is running, and loses its set counter")),
+        ] {
+            let mut report = ConnectorReport::default();
+            (report.name, report.end, report.state) = ("in".into(), "counter".into(), state.into());
+            report.is_source = true;
+            cluster.client.connectors(ConnectorVerb::Report(Box::new(report)), PATIENCE).await?;
+            let (code, said) = ctl(&cluster, &format!("--deadline 60s {arguments}")).await?;
+            let named = said.split_once("connector in ").map(|(_, rest)| rest);
+            let is_expected = expected.map_or(named.is_none(), |words| named.is_some_and(|it| it.starts_with(words)));
+            ensure!(code == expected_code && is_expected, "{state}, {arguments}: {code}: {said}");
+        }
+        cluster.stop().await
+    });
 }
 
 #[test]

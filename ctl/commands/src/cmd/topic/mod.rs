@@ -13,7 +13,7 @@ use serde_json::json;
 pub(crate) use self::follow::{HistoryArgs, follow};
 use crate::app::{App, Cluster, call_error};
 use crate::error::{CtlError, CtlResult};
-use crate::out;
+use crate::{dependents, out};
 
 /// The verbs of `topic`.
 #[derive(Debug, Subcommand)]
@@ -53,6 +53,11 @@ pub async fn run(app: &App, verb: &TopicVerb) -> CtlResult {
             Ok(())
         }
         TopicVerb::Delete { name, subscriber: None } => {
+            dependents::warn_of_connectors(&cluster, |it| {
+                (!it.is_source && it.end == *name)
+                    .then(|| format!("loses its topic {name}, with what it has not sent yet"))
+            })
+            .await;
             let deleted = cluster.client.delete_topic(name, timeout).await;
             deleted.map_err(|error| explain(&format!("deleting topic {name}"), error))?;
             out::print(format, &json!({ "name": name }), |_| format!("topic {name} deleted\n"))
@@ -76,7 +81,7 @@ pub(crate) async fn all(cluster: &Cluster) -> CtlResult<Vec<TopicInfo>> {
     }
 }
 
-pub(crate) fn warn(topic: &TopicInfo) {
+fn warn(topic: &TopicInfo) {
     topic.warnings.iter().for_each(|warning| out::say(format_args!("warning: {warning}")));
 }
 

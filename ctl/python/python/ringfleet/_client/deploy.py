@@ -11,6 +11,7 @@ from typing import Literal, TypedDict
 
 from .. import _native
 from .._actors.decorators import actor_declaration
+from .._actors.handlers import handlers
 from .._errors import InvalidError, RefusedError
 from .._layouts import key_types
 
@@ -90,7 +91,7 @@ class Deployment:
         options: dict[str, object],
     ) -> None:
         self._native, self._package, self._note, self._options = native, package, note, options
-        self._declared = actor_declaration(cls)
+        self._declared, self._handled = actor_declaration(cls), handlers(cls).keys()
         self._type = self._declared.name
         self._set = set or self._type
 
@@ -123,7 +124,18 @@ class Deployment:
             said = f"all sets of the type `{self._type}` run one version, so this also changes {', '.join(others)}"
             warnings.warn(said, stacklevel=3)
         self._check_told_keys(specs | {name: spec}, tenant)
+        self._check_senders(known["handles"], [source for source, end in known["sources"] if reset and end == name])
         return call
+
+    def _check_senders(self, handled: Sequence[str], reset_sources: Sequence[str]) -> None:
+        """Warns, before anything has changed, of the clients and running sources that the deployment breaks."""
+        removed = [f"`{message}`" for message in handled if message not in self._handled]
+        if removed and not self._options.get("drop_messages"):
+            cause = f"`{self._type}` will no longer handle {', '.join(removed)}"
+            warnings.warn(f"{cause}, so a client that still sends that will be refused", stacklevel=4)
+        for source in reset_sources:
+            cause = f"connector {source} is running, and loses its positions with set `{self._set}`"
+            warnings.warn(f"{cause}, so it starts anew", stacklevel=4)
 
     def _check_told_keys(self, specs: Mapping[str, Mapping[str, object]], tenant: str) -> None:
         """Warns where a handler and a client would reach different actors with `7` or `"7"`."""

@@ -307,6 +307,21 @@ fn the_refusal_of_a_new_set_names_no_set_of_another_tenant() {
 }
 
 #[test]
+fn an_uploaded_type_that_sends_across_the_border_of_its_group_is_warned_of() {
+    for (receiver, count) in [("s", 1), ("other", 0)] {
+        let mut fleet = Fleet::announcing();
+        let mut sender = described("sender", 3, 1);
+        sender.sends = Some(vec![(1, Recipient::Set(fnv1a32(receiver.as_bytes()))), (1, Recipient::AnySet)]);
+        let ticket = fleet.upload_type("sender", 3);
+        fleet.reach(&[1, 2], ticket, &Progress::Loaded, &sender);
+        fleet.cluster.create(document("out", "sender", 1));
+        let warnings = fleet.info().warnings;
+        let crossing = warnings.iter().filter(|it| it.starts_with("the volatile set `out` sends to set `s` of group"));
+        assert_eq!((crossing.count(), warnings.len()), (count, count), "{warnings:?}");
+    }
+}
+
+#[test]
 fn defaults_of_rows_wait_for_every_node_and_outlast_a_snapshot() {
     let mut fleet = Fleet::deploying();
     let outcome = fleet.try_deploy(2, |options| options.has_row_defaults = true, None);
