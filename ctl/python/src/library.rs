@@ -1,6 +1,6 @@
 //! The long arithmetic of Python's handlers, in the handler language. Packages get copies of the functions that they call.
 //!
-//! No function here loops or faults, because a fault must name the caller's line. `_compiler/prelude.py` checks operands and results.
+//! No function here loops or faults, because a fault must name the caller's line. `_compiler/prelude` checks operands and results.
 #![allow(dead_code, missing_docs, clippy::all, clippy::pedantic, reason = "only its program is used")]
 
 use ringfleet_actor::math;

@@ -1,4 +1,4 @@
-//! Shared tables. Results cross to Python as JSON, from which `_tables.py` makes its classes.
+//! Shared tables. Results cross to Python as JSON, from which `_tables/shared.py` makes its classes.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -93,7 +93,7 @@ fn invalid(cause: impl ToString) -> Error {
     Kind::Invalid.because(cause)
 }
 
-/// `others` is the JSON from `_models.py`, in which floats are strings.
+/// `others` is the JSON from `_tables/models.py`, in which floats are strings.
 pub fn options(activation: Option<&str>, output: Option<&str>, others: &str) -> Result<ImportOptions> {
     fn parse<T: FromStr<Err: ToString>>(text: Option<&str>) -> Result<Option<T>> {
         text.map(str::parse).transpose().map_err(invalid)

@@ -1,7 +1,7 @@
 //! Bounds `while alarm.fires(watermark) { .. }` at the last watermark, which lies after every time that the loop could set.
 //!
 //! A loop that always sets its alarm to a later time runs once there. Any other may be a series that ends by itself, and gets
-//! [`ROUNDS_MAX`] rounds. The Python compiler has the same rule, in `_compiler/alarms.py`.
+//! [`ROUNDS_MAX`] rounds. The Python compiler has the same rule, in `_compiler/syntax/alarms.py`.
 
 use proc_macro2::Ident;
 use syn::spanned::Spanned;

@@ -47,7 +47,7 @@ pub(super) const XGBOOST: &Members = &[
     ("tweedie_regression_param", "tweedie_variance_power"),
 ];
 
-/// As `_sklearn.py` writes them.
+/// As `sklearn_json.py` writes them.
 pub(super) const SKLEARN: &Members = &[
     ("", "bases compares_f64 features link release scale scikit-learn trees"),
     ("features", "categories name"),

@@ -1,4 +1,4 @@
-//! scikit-learn's trees. The library has no format but pickles, so `_sklearn.py` of the Python package writes them as JSON.
+//! scikit-learn's trees. The library has no format but pickles, so `sklearn_json.py` of the Python package writes them as JSON.
 
 use serde_json::Value;
 
