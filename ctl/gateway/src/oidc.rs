@@ -2,6 +2,7 @@
 //!
 //! The gateway never calls the provider, and follows no URL in a token.
 
+mod signatures;
 #[cfg(test)]
 mod tests;
 
@@ -112,6 +113,7 @@ fn invalid(cause: &str) -> Denial {
 
 impl Provider {
     pub fn load(path: &Path, read: &mut impl FnMut(&Path) -> CtlResult<Vec<u8>>) -> CtlResult<Self> {
+        signatures::install();
         let attempt = format!("reading {}", path.display());
         let text = yaml::decode(&read(path)?).map_err(|error| CtlError::usage(&attempt, error))?;
         let settings = yaml::single(&path.display().to_string(), &text)?;

@@ -2,7 +2,6 @@
 
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
-use jsonwebtoken::{EncodingKey, Header};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde_json::json;
@@ -27,20 +26,38 @@ fn judge(settings: &str, keys: &[Value], token: &str) -> String {
 }
 
 /// The private key, and the coordinates of the public one.
-fn key_pair() -> (EncodingKey, [Vec<u8>; 2]) {
+fn key_pair() -> (EcdsaKeyPair, [Vec<u8>; 2]) {
     let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
     let private = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
-    let point = EcdsaKeyPair::from_pkcs8(algorithm, private.as_ref(), &random).unwrap().public_key().as_ref().to_vec();
-    (EncodingKey::from_ec_der(private.as_ref()), [point[1..33].to_vec(), point[33..].to_vec()])
+    let pair = EcdsaKeyPair::from_pkcs8(algorithm, private.as_ref(), &random).unwrap();
+    let point = pair.public_key().as_ref().to_vec();
+    (pair, [point[1..33].to_vec(), point[33..].to_vec()])
 }
 
 fn public(x: &[u8], y: &[u8]) -> Value {
     json!({ "kty": "EC", "crv": "P-256", "x": BASE64_URL_SAFE_NO_PAD.encode(x), "y": BASE64_URL_SAFE_NO_PAD.encode(y) })
 }
 
-fn sign(key: &EncodingKey, mut claims: Value) -> String {
+fn sign(key: &EcdsaKeyPair, mut claims: Value) -> String {
     (claims["iss"], claims["sub"], claims["exp"]) = (ISSUER.into(), "ann".into(), 1.into());
-    jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, key).unwrap()
+    let signed = [json!({ "alg": "ES256" }), claims].map(|it| BASE64_URL_SAFE_NO_PAD.encode(it.to_string())).join(".");
+    format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(key.sign(&SystemRandom::new(), signed.as_bytes()).unwrap()))
+}
+
+/// PyJWT has signed these tokens, with keys that were then discarded.
+#[test]
+fn each_algorithm_accepts_its_signature_and_no_other() {
+    let fixture: Value = serde_json::from_str(include_str!("../../../../tests/fixtures/oidc/algorithms.json")).unwrap();
+    let (keys, tokens) = (fixture["keys"].as_array().unwrap(), fixture["tokens"].as_object().unwrap());
+    assert_eq!(tokens.len(), 9);
+    for (algorithm, token) in tokens {
+        let (signed, signature) = token.as_str().unwrap().rsplit_once('.').unwrap();
+        let mut wrong = BASE64_URL_SAFE_NO_PAD.decode(signature).unwrap();
+        wrong[9] ^= 1;
+        let judged = |signature: &str| judge("audience: app, claim: groups", keys, &format!("{signed}.{signature}"));
+        assert_eq!(judged(signature), "operator", "{algorithm}");
+        assert!(judged(&BASE64_URL_SAFE_NO_PAD.encode(wrong)).ends_with("its signature is wrong"), "{algorithm}");
+    }
 }
 
 #[test]

@@ -5,8 +5,10 @@ use std::fs;
 use anyhow::{Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use rcgen::KeyPair;
+use ring::hmac;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use ringfleet_proto::control::Keys;
 use ringfleet_tests::cluster::TestCluster;
 use serde_json::{Value, json};
@@ -26,6 +28,20 @@ fn public(key: &KeyPair, id: &str) -> Value {
     let (x, y) = key.public_key_raw()[1..].split_at(32);
     let [x, y] = [x, y].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
     json!({ "kty": "EC", "crv": "P-256", "kid": id, "x": x, "y": y })
+}
+
+/// With HS256, the public key stands in for the secret.
+fn sign(key: &KeyPair, algorithm: &str, claims: &Value) -> String {
+    let header = json!({ "alg": algorithm, "kid": "one" });
+    let signed = [&header, claims].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let signature = if algorithm == "HS256" {
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.public_key_raw()), signed.as_bytes()).as_ref().to_vec()
+    } else {
+        let random = SystemRandom::new();
+        let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &key.serialize_der(), &random).unwrap();
+        pair.sign(&random, signed.as_bytes()).unwrap().as_ref().to_vec()
+    };
+    format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
 }
 
 #[test]
@@ -51,19 +67,15 @@ fn an_oidc_token_needs_the_right_key_issuer_audience_time_and_claim() {
             claims.as_object_mut().unwrap().retain(|_, value| !value.is_null());
             claims
         };
-        let sign = |key: &EncodingKey, algorithm, claims: &Value| {
-            jsonwebtoken::encode(&Header { kid: Some("one".into()), ..Header::new(algorithm) }, claims, key).unwrap()
-        };
-        let [own, foreign] = [&key, &stranger].map(|key| EncodingKey::from_ec_der(&key.serialize_der()));
-        let token = |name: &str, value: Value| sign(&own, Algorithm::ES256, &claims(name, value));
+        let token = |name: &str, value: Value| sign(&key, "ES256", &claims(name, value));
         let (plain, good) = (claims("nbf", json!(now)), token("nbf", json!(now)));
         ok(gateway.post(READ, "{}").bearer_auth(&good)).await?;
         ok(gateway.post(READ, "{}").bearer_auth(include_str!("../../../fixtures/oidc/token.txt").trim())).await?;
 
         let encode = |part: &Value| BASE64_URL_SAFE_NO_PAD.encode(part.to_string());
         for (token, status, words) in [
-            (sign(&foreign, Algorithm::ES256, &plain), 401, "its signature is wrong"),
-            (sign(&EncodingKey::from_secret(key.public_key_raw()), Algorithm::HS256, &plain), 401, "has no key of"),
+            (sign(&stranger, "ES256", &plain), 401, "its signature is wrong"),
+            (sign(&key, "HS256", &plain), 401, "has no key of"),
             (format!("{}.{}.", encode(&json!({ "alg": "none" })), encode(&plain)), 401, "not a signed JWT"),
             (token("iss", json!("https://other.example.com")), 401, "another issuer"),
             (token("iss", Value::Null), 401, "lacks `iss`"),
@@ -88,7 +100,7 @@ fn an_oidc_token_needs_the_right_key_issuer_audience_time_and_claim() {
         write_keys(json!([public(&stranger, "one")]))?;
         ensure!(events.next().await?.1["error"]["code"] == "unauthenticated");
         refused(gateway.post(READ, "{}").bearer_auth(&good), 401, "its signature is wrong").await?;
-        ok(gateway.post(READ, "{}").bearer_auth(sign(&foreign, Algorithm::ES256, &plain))).await?;
+        ok(gateway.post(READ, "{}").bearer_auth(sign(&stranger, "ES256", &plain))).await?;
         cluster.stop().await
     });
 }
