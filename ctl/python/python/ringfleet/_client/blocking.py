@@ -779,12 +779,17 @@ class TopicReader(Position):
     `timeline` with your output, and `seek` to their `resume_at`.
 
     Examples:
-        >>> topic = "{apiVersion: ringfleet.io/v1alpha1, kind: Topic, metadata: {name: large}, spec: {group: bank}}"
+        >>> PAID = rf.Topic("bank.paid", Pay)
+        >>> @rf.actor("teller")
+        ... class Teller:
+        ...     def on_pay(self, m: Pay, ctx: rf.Ctx) -> None:
+        ...         ctx.publish(PAID, m)
+        >>> topic = "{apiVersion: ringfleet.io/v1alpha1, kind: Topic, metadata: {name: bank.paid}, spec: {group: bank}}"
         >>> _ = local.run("apply", "-f", "-", input=topic)
         >>> recovery = {"group": "bank", "interval_ms": 100}
-        >>> _ = cluster.deploy(Card, set="bank", durability="journal", shards=4, recovery=recovery)
-        >>> cluster.tell("bank", 7, Pay(5000))
-        >>> reader = cluster.read_topic(LARGE, name="report")
+        >>> _ = cluster.deploy(Teller, durability="journal", shards=4, recovery=recovery)
+        >>> cluster.tell(Teller, 7, Pay(5000))
+        >>> reader = cluster.read_topic(PAID, name="report")
         >>> [(record.offset, record.key, record["cents"]) for record in reader.read(timeout=30)]
         [(0, 7, 5000)]
         >>> reader.commit()
