@@ -101,7 +101,7 @@ python_tools() {
     export PATH="$folder/bin:$PATH"
 }
 
-# Puts another one on the PATH, for the Python tests of the fast tier. The type checker must not see these packages.
+# Puts a virtual environment for the Python tests of the fast tier on the PATH. It is separate, so that mypy does not see its packages.
 python_test_tools() {
     local folder="$target/python-tests"
     python3 -c 'import ensurepip' 2>/dev/null || packages python3-venv
