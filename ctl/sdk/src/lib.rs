@@ -4,7 +4,7 @@
 //! Depend on it under the name `ringfleet`, which the manual uses. The `ringfleet` crate has the same items at the same paths.
 //!
 //! ```toml
-//! ringfleet = { package = "ringfleet-sdk", version = "0.2", features = ["node"] }
+//! ringfleet = { package = "ringfleet-sdk", version = "0.3", features = ["node"] }
 //! ```
 //!
 //! Without features it is a client, and compiles no coordinator and no device.

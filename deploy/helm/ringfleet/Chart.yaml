@@ -2,6 +2,6 @@ apiVersion: v2
 name: ringfleet
 description: Stateful actors in persistent GPU kernels, across a cluster
 type: application
-version: 0.2.0
-appVersion: "0.2.0"
+version: 0.3.0
+appVersion: "0.3.0"
 kubeVersion: ">=1.32.0-0"
