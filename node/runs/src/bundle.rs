@@ -15,8 +15,9 @@ use ringfleet_abi::envelope::FLAGS_SHIFT;
 use ringfleet_abi::limits::PAYLOAD_BYTES_MAX;
 use ringfleet_abi::{Envelope, Flags, SessionId, SetId, ShardId};
 
+use crate::joining::join_slots;
 use crate::long::FOLLOWING_BITS;
-use crate::{Block, Buffer, Column, Divided, Layout, Run, Sorter, begins_long, is_simple};
+use crate::{Block, Buffer, Column, Divided, Layout, Run, begins_long, is_simple};
 
 /// The kind of a marker. No status has this code.
 const KIND_BUNDLE: u16 = u16::MAX;
@@ -58,15 +59,6 @@ impl Destination {
             (0, false) => Some((Self::Topic(envelope.to_key as u32), envelope.to_key)),
             (session @ 1.., true) => Some((Self::Session(SessionId(session)), u64::from(session) << 32)),
             _ => None,
-        }
-    }
-
-    /// The key that those of its targets are offsets from, if the shard's first is not known.
-    fn base_key(self) -> u64 {
-        match self {
-            Self::Shard(_) | Self::Set(_) => 0,
-            Self::Session(session) => u64::from(session.0) << 32,
-            Self::Topic(tag) => tag.into(),
         }
     }
 
@@ -153,23 +145,10 @@ impl Bundle {
             return None;
         }
         if has_long_messages(&block) {
-            return Self::with_long(&block, &ranges);
+            return join_slots(&block, &ranges);
         }
         let runs = ranges.into_iter().map(|(to, range)| (to, Run::new(&buffer, &block, range))).collect();
         Some(Self { buffer: buffer.clone(), runs, messages, divided: Vec::new() })
-    }
-
-    /// Packs a GPU's slots anew. `ranges` covers them in order.
-    fn with_long(block: &Block<'_>, mut ranges: &[(Destination, Range<usize>)]) -> Option<Self> {
-        let mut expanded = vec![Envelope::default(); block.slots()];
-        block.expand(0, &mut expanded);
-        let slots: Vec<&Envelope> = expanded.iter().collect();
-        Sorter::default().sort_with_long(&slots, slots.len(), |at| {
-            while ranges.first()?.1.end <= at {
-                ranges = &ranges[1..];
-            }
-            Some((ranges[0].0, ranges[0].0.base_key()))
-        })
     }
 }
 
@@ -242,5 +221,10 @@ mod tests {
         assert_eq!(shapes.collect::<Vec<_>>(), [(topic, 30, 80), (session, 5, 8), (session, 16, 512), (session, 5, 8)]);
         assert!(bundle.messages == 56 && bundle.runs.iter().flat_map(|(_, run)| run.iter()).eq(slots.iter().copied()));
         assert!(decode(&slots[1..]).is_none() && decode(&slots[..50]).is_none());
+        for (at, bit) in [1, 2, 29, 50].into_iter().flat_map(|at| (0..256).map(move |bit| (at, bit))) {
+            let mut slots = slots.clone();
+            bytemuck::bytes_of_mut(&mut slots[at])[bit / 8] ^= 1 << (bit % 8);
+            assert!(decode(&slots).is_none(), "bit {bit} in the header of slot {at}");
+        }
     }
 }

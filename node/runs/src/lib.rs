@@ -15,6 +15,7 @@ mod bundle;
 mod columns;
 mod division;
 pub mod image_buffers;
+mod joining;
 mod keys;
 mod long;
 mod mixed;

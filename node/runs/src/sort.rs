@@ -318,7 +318,7 @@ impl Sorter {
         for envelope in envelopes.clone() {
             if envelope.following_slots() > 0 {
                 let slots: Vec<&Envelope> = envelopes.collect();
-                return self.sort_with_long(&slots, groups_max, |at| destination(slots[at]));
+                return self.sort_with_long(&slots, groups_max, destination);
             }
             let (destination, base_key) = destination(envelope)?;
             let group = self.group_of(destination, base_key);
@@ -338,13 +338,13 @@ impl Sorter {
         Some(bundle(bytes, base, layout, rows, groups))
     }
 
-    /// The same for slots that may be of long messages, with a run and a layout for each stretch. `destination` is asked for the
-    /// first slot of each message, in order. Returns `None` if one is not whole, or there would be more than `runs_max` runs.
-    pub(crate) fn sort_with_long(
+    /// The same for slots that may be of long messages, with a run and a layout for each stretch. Returns `None` if a message is
+    /// not whole, or there would be more than `runs_max` runs.
+    fn sort_with_long(
         &mut self,
         slots: &[&Envelope],
         runs_max: usize,
-        mut destination: impl FnMut(usize) -> Option<(Destination, u64)>,
+        destination: impl Fn(&Envelope) -> Option<(Destination, u64)>,
     ) -> Option<Bundle> {
         self.clear((2 * runs_max).next_power_of_two());
         // `self.ends` has the last stretch of each destination, and `self.places` the stretch of each message.
@@ -354,7 +354,7 @@ impl Sorter {
             if shape == Shape::Other || !complete_long(first, message[1..].iter().copied()) {
                 return None;
             }
-            let ((destination, base_key), known) = (destination(at)?, self.groups.len());
+            let ((destination, base_key), known) = (destination(first)?, self.groups.len());
             let group = self.group_of(destination, base_key) as usize;
             if group == known || stretches[self.ends[group] as usize].shape != shape {
                 if stretches.len() == runs_max {
