@@ -12,7 +12,7 @@ struct Indexed {
     partition: u32,
     /// How many of the next marks are of the same partition, with positions that do not fall.
     ascending: u16,
-    /// How many later marks differ from the one before them. The slots of a long message have the same mark.
+    /// How many later marks differ from the one before them. One record may have several equal marks.
     records: u16,
 }
 
@@ -35,6 +35,8 @@ impl Indexed {
 pub(crate) struct SlotMarks {
     buffer: Buffer,
     slots: Range<usize>,
+    /// How many slots share a mark of the buffer.
+    slots_each: u16,
 }
 
 /// Consecutive marks of one partition, in ascending order.
@@ -46,9 +48,11 @@ pub(crate) struct Stretch {
 }
 
 impl SlotMarks {
+    /// The marks that cover its slots from the `skip`-th on.
     #[inline]
-    fn all(&self) -> &[[u8; INDEXED_BYTES]] {
-        &self.buffer.bytes().as_chunks().0[self.slots.clone()]
+    fn covering(&self, skip: usize) -> &[[u8; INDEXED_BYTES]] {
+        let (start, end, each) = (self.slots.start + skip, self.slots.end, usize::from(self.slots_each));
+        if start >= end { &[] } else { &self.buffer.bytes().as_chunks().0[start / each..end.div_ceil(each)] }
     }
 
     pub fn buffer(&self) -> &Buffer {
@@ -66,14 +70,14 @@ impl SlotMarks {
         let slots = self.slots.start..self.slots.start + count;
         (count <= self.len()).then(|| {
             self.slots.start = slots.end;
-            Self { buffer: self.buffer.clone(), slots }
+            Self { slots, ..self.clone() }
         })
     }
 
     /// Those behind the first `count`.
     #[inline]
     pub fn skipping(&self, count: usize) -> Self {
-        Self { buffer: self.buffer.clone(), slots: self.slots.start + count.min(self.len())..self.slots.end }
+        Self { slots: self.slots.start + count.min(self.len())..self.slots.end, ..self.clone() }
     }
 
     pub fn truncate(&mut self, count: usize) {
@@ -82,18 +86,24 @@ impl SlotMarks {
 
     /// Copies them out of the buffer of their frame.
     pub fn detach(&mut self) {
-        *self = Self { buffer: Buffer::new(self.all().as_flattened().to_vec()), slots: 0..self.len() };
+        let start = self.slots.start % usize::from(self.slots_each);
+        self.buffer = Buffer::new(self.covering(0).as_flattened().to_vec());
+        self.slots = start..start + self.len();
     }
 
     /// The partition and position of each slot.
     pub fn iter(&self) -> impl Iterator<Item = (u32, u64)> {
-        self.all().iter().map(|&bytes| Indexed::from_bytes(bytes)).map(|mark| (mark.partition, mark.position))
+        let (marks, each) = (self.buffer.bytes().as_chunks().0, usize::from(self.slots_each));
+        self.slots
+            .clone()
+            .map(move |slot| Indexed::from_bytes(marks[slot / each]))
+            .map(|it| (it.partition, it.position))
     }
 
     /// The stretches from the `skip`-th slot on.
     #[inline]
     pub fn stretches(&self, skip: usize) -> impl Iterator<Item = Stretch> {
-        let mut rest = &self.all()[skip..];
+        let mut rest = self.covering(skip);
         std::iter::from_fn(move || {
             let first = Indexed::from_bytes(*rest.first()?);
             let own = rest.split_off(..rest.len().min(usize::from(first.ascending) + 1))?;
@@ -106,7 +116,8 @@ impl SlotMarks {
     #[inline]
     pub fn records(&self) -> u64 {
         let records = |bytes: &[u8; INDEXED_BYTES]| Indexed::from_bytes(*bytes).records;
-        let ends = self.all().first().zip(self.all().last());
+        let marks = self.covering(0);
+        let ends = marks.first().zip(marks.last());
         ends.map_or(0, |(first, last)| 1 + u64::from(records(first).wrapping_sub(records(last))))
     }
 }
@@ -119,7 +130,7 @@ pub(crate) struct FrameMarks {
 }
 
 impl From<Marks> for FrameMarks {
-    fn from(Marks { name, marks }: Marks) -> Self {
+    fn from(Marks { name, marks, slots_each }: Marks) -> Self {
         let mut bytes = vec![0; marks.len() * INDEXED_BYTES];
         let mut next: Option<Indexed> = None;
         for (into, mark) in bytes.as_chunks_mut::<INDEXED_BYTES>().0.iter_mut().zip(&marks).rev() {
@@ -134,7 +145,8 @@ impl From<Marks> for FrameMarks {
             });
             *into = next.insert(Indexed { position, partition, ascending, records }).to_bytes();
         }
-        Self { name, marks: SlotMarks { buffer: Buffer::new(bytes), slots: 0..marks.len() } }
+        let slots = 0..marks.len() * usize::from(slots_each);
+        Self { name, marks: SlotMarks { buffer: Buffer::new(bytes), slots, slots_each } }
     }
 }
 
@@ -146,10 +158,16 @@ mod tests {
 
     #[test]
     fn every_range_of_a_frame_has_the_stretches_and_records_of_its_own_marks() {
-        let all = [(1, 5), (1, 5), (1, 9), (1, 2), (2, 2), (2, 2), (2, 2), (1, 3), (1, u64::MAX), (u32::MAX, 0)];
-        let marks = all.iter().map(|&(partition, position)| mark(partition, position)).collect();
-        let frame = FrameMarks::from(Marks { name: "feed".to_owned(), marks }).marks;
-        for (start, end) in (0..=all.len()).flat_map(|start| (start..=all.len()).map(move |end| (start, end))) {
+        check_ranges(1);
+        check_ranges(3);
+    }
+
+    fn check_ranges(slots_each: u16) {
+        let rows = [(1, 5), (1, 5), (1, 9), (1, 2), (2, 2), (2, 2), (2, 2), (1, 3), (1, u64::MAX), (u32::MAX, 0)];
+        let all = rows.map(|row| vec![row; slots_each.into()]).concat();
+        let (marks, slots) = (rows.map(|(partition, position)| mark(partition, position)).to_vec(), all.len());
+        let frame = FrameMarks::from(Marks { name: "feed".to_owned(), marks, slots_each }).marks;
+        for (start, end) in (0..=slots).flat_map(|start| (start..=slots).map(move |end| (start, end))) {
             let (own, mut marks) = (&all[start..end], frame.skipping(start).split_off(end - start).unwrap());
             let stretch = |it: &[(u32, u64)]| Stretch { partition: it[0].0, first: it[0].1, last: it[it.len() - 1].1 };
             let stretches: Vec<_> = own.chunk_by(|one, next| one.0 == next.0 && one.1 <= next.1).map(stretch).collect();

@@ -16,9 +16,10 @@ fn record_marks(name: &str, records: impl IntoIterator<Item = (u32, u64, u16)>) 
 
 #[test]
 fn marks_of_records_are_refused_if_empty_cut_off_or_for_more_slots_than_a_frame_has() {
-    let slots = |frame: &[u8]| Marks::decode(9, frame).map(|marks| marks.map(|it| it.marks.len())).ok();
+    let slots = |frame: &[u8]| Marks::decode(9, frame).map(|marks| marks.map(|it| it.of_slots().count())).ok();
     let full = record_marks("a", (0..1028).map(|position| (0, position, 4)));
     assert_eq!((full.len(), slots(&full)), (9 + 16 + 4 * 1028, Some(Some(4112))));
+    assert_eq!(Marks::decode(9, &full).unwrap().unwrap().marks.len(), 1028, "a node keeps one mark for each record");
     assert_eq!(slots(&full[..full.len() - 1]), None);
     assert_eq!(slots(&record_marks("a", [(0, 0, 4112), (0, 1, 1)])), None);
     assert_eq!(slots(&record_marks("a", [(0, 0, 0)])), None);
@@ -46,13 +47,14 @@ fn frames_of_producers() {
             assert!(table.entries().iter().all(Entry::is_valid));
             assert_eq!(Response::decode(PROTOCOL_MAX, &response.encode()), Ok(Some(response)));
         }
-        if let Ok(Some(Marks { name, marks })) = bounded(&bytes, 1, || Marks::decode(PROTOCOL_MAX, &bytes)) {
+        if let Ok(Some(Marks { name, marks, slots_each })) = bounded(&bytes, 1, || Marks::decode(PROTOCOL_MAX, &bytes))
+        {
             if bytes[..2] == seeds[2][..2] {
                 assert_eq!([name.as_bytes(), marks.as_flattened()].concat(), bytes[8..]);
             }
-            let records = marks.iter().map(read_mark).map(|(partition, position)| (partition, position, 1));
+            let records = marks.iter().map(read_mark).map(|(partition, position)| (partition, position, slots_each));
             let again = record_marks(&name, records);
-            assert_eq!(Marks::decode(9, &again), Ok(Some(Marks { name, marks })));
+            assert_eq!(Marks::decode(9, &again), Ok(Some(Marks { name, marks, slots_each })));
         }
     });
 }

@@ -136,8 +136,8 @@ mod tests {
                 let written = |first: u64, count: u64| {
                     let mut frame = MarksWriter::new(version, "feed", 0);
                     channel.write(first, count as usize, &mut frame)?;
-                    let Marks { marks, .. } = Marks::decode(version, &frame.finish()).unwrap().unwrap();
-                    Some(Vec::from_iter(marks.iter().map(read_mark)))
+                    let marks = Marks::decode(version, &frame.finish()).unwrap().unwrap();
+                    Some(Vec::from_iter(marks.of_slots().map(read_mark)))
                 };
                 for first in acknowledged + 1..=end {
                     assert_eq!(channel.origin(first), Some(sent[first as usize - 1]));

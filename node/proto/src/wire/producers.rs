@@ -120,8 +120,10 @@ pub struct Response {
 pub struct Marks {
     /// The producer.
     pub name: String,
-    /// One for each slot, in the order of the frame's runs.
+    /// The marks, in the order of the frame's runs. If all records have the same size, there is one for each record.
     pub marks: Vec<Mark>,
+    /// How many consecutive slots each mark stands for, at least one.
+    pub slots_each: u16,
 }
 
 fn bad(field: &'static str) -> WireError {
@@ -214,10 +216,16 @@ impl Marks {
         let name = name.filter(|name| is_name(name)).ok_or(bad("name"))?.to_owned();
         let marks = match body.as_chunks() {
             _ if by_record.is_some() => marks_of_groups(body),
-            (marks, []) => Some(marks.to_vec()),
+            (marks, []) => Some((marks.to_vec(), 1)),
             _ => None,
         };
-        Ok(Some(Self { name, marks: marks.ok_or(bad("marks"))? }))
+        let (marks, slots_each) = marks.ok_or(bad("marks"))?;
+        Ok(Some(Self { name, marks, slots_each }))
+    }
+
+    /// The mark of each slot.
+    pub fn of_slots(&self) -> impl Iterator<Item = &Mark> {
+        self.marks.iter().flat_map(|mark| repeat_n(mark, self.slots_each.into()))
     }
 
     /// The beginning of a `Marks` frame, with room for the `count` marks that its writer appends.
@@ -248,24 +256,29 @@ fn split_group<'a>(body: &mut &'a [u8]) -> Option<(Group, &'a [[u8; 4]])> {
     (slots > 0 && records > 0).then_some((group, rows))
 }
 
-/// The mark of each slot. `None` if the groups are malformed, or have more slots than a `Deliver` frame may (C9).
-fn marks_of_groups(mut body: &[u8]) -> Option<Vec<Mark>> {
-    let (mut rest, mut slots) = (body, 0);
+/// The marks, and the slots that each stands for: those of a record if all groups agree in that, and otherwise one.
+/// `None` if the groups are malformed, or have more slots than a `Deliver` frame may (C9).
+fn marks_of_groups(mut body: &[u8]) -> Option<(Vec<Mark>, u16)> {
+    let (mut rest, mut slots, mut shared) = (body, 0, None);
     while !rest.is_empty() {
         let (group, rows) = split_group(&mut rest)?;
         slots += usize::from(group.slots) * rows.len();
         if slots > PACKED_ENVELOPES_MAX {
             return None;
         }
+        shared = Some(if shared.is_none_or(|each| each == group.slots) { group.slots } else { 1 });
     }
-    let mut marks = Vec::with_capacity(slots);
+    let slots_each = shared.unwrap_or(1);
+    let mut marks = Vec::with_capacity(slots / usize::from(slots_each));
     while let Some((Group { partition, slots, base, .. }, rows)) = split_group(&mut body) {
-        for row in rows {
-            let position = base.wrapping_add_signed(i32::from_le_bytes(*row).into());
-            marks.extend(repeat_n(mark(partition, position), slots.into()));
+        let of_row = |row: &[u8; 4]| mark(partition, base.wrapping_add_signed(i32::from_le_bytes(*row).into()));
+        if slots == slots_each {
+            marks.extend(rows.iter().map(of_row));
+        } else {
+            marks.extend(rows.iter().flat_map(|row| repeat_n(of_row(row), slots.into())));
         }
     }
-    Some(marks)
+    Some((marks, slots_each))
 }
 
 /// Writes the shortest frame of marks that a link's version has.

@@ -241,7 +241,7 @@ fn named_producers(pinned: &mut Pinned) {
     }
     let marks = vec![producers::mark(1, 2), producers::mark(u32::MAX, 1 << 40)];
     let frame = pinned.bytes("marks", [Marks::begin("march", marks.len()), marks.concat()].concat());
-    assert_eq!(Marks::decode(VERSION, &frame), Ok(Some(Marks { name: "march".into(), marks })));
+    assert_eq!(Marks::decode(VERSION, &frame), Ok(Some(Marks { name: "march".into(), marks, slots_each: 1 })));
 }
 
 #[test]
@@ -324,7 +324,7 @@ fn a_producer_writes_the_marks_that_the_protocol_of_its_link_has() {
     });
     let marks = records.map(|(partition, position, slots)| vec![mark(partition, position); slots.into()]).concat();
     assert_eq!(old, [Marks::begin("march", marks.len()), marks.concat()].concat());
-    assert_eq!(Marks::decode(9, &new), Ok(Some(Marks { name: "march".into(), marks })));
+    assert_eq!(Marks::decode(9, &new), Ok(Some(Marks { name: "march".into(), marks, slots_each: 1 })));
     assert!(Marks::decode(8, &new).is_err());
 
     let mut pinned = Pinned::default();
