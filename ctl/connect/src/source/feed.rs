@@ -118,13 +118,9 @@ impl<'a> Feed<'a> {
     pub(super) async fn send_rows(&mut self, batch: &Batch, range: Range<usize>) -> Outcome {
         let texts = Vec::from_iter(range.clone().map_while(|at| batch.rows.text(at)));
         let origins = &batch.origins[range.clone()];
-        let records = Vec::from_iter(range.zip(origins).map(|(at, origin)| {
-            let (key, payload) = batch.rows.row(at);
-            Record::new(origin.1, key, self.kinds[batch.target(at)], payload)
-        }));
         let mut first = 0;
-        while first < records.len() {
-            let mut end = records.len().min(first + CHUNK_ROWS);
+        while first < range.len() {
+            let mut end = range.len().min(first + CHUNK_ROWS);
             // The rows before a refused key go first, so that the position never passes an unsent row.
             match self.name(texts.get(first..end).unwrap_or_default()).await? {
                 Some((0, error)) => {
@@ -138,7 +134,7 @@ impl<'a> Feed<'a> {
                 Some((named, _)) => end = first + named,
                 None => {}
             }
-            first += self.send(&origins[first..end], &records[first..end]).await?;
+            first += self.send(batch, range.start + first..range.start + end).await?;
             self.look()?;
         }
         Ok(())
@@ -198,11 +194,16 @@ impl<'a> Feed<'a> {
     }
 
     /// Returns how many records the window took, in whole runs of one partition, before the time for a look came.
-    async fn send(&mut self, origins: &[(u32, u64)], records: &[Record<'_>]) -> Outcome<usize> {
+    async fn send(&mut self, batch: &Batch, rows: Range<usize>) -> Outcome<usize> {
         let (Context { env, monitor, .. }, mut sent) = (self.context, 0);
         let deadline = env.now() + LOOK;
-        for run in origins.chunk_by(|a, b| a.0 == b.0) {
-            let sending = env.timeout_at(deadline, self.producer.send(run[0].0, &records[sent..][..run.len()]));
+        for run in batch.origins[rows.clone()].chunk_by(|a, b| a.0 == b.0) {
+            let (first, kinds) = (rows.start + sent, &self.kinds);
+            let record = |row: usize| {
+                let (key, payload) = batch.rows.row(first + row);
+                Record::new(run[row].1, key, kinds[batch.target(first + row)], payload)
+            };
+            let sending = env.timeout_at(deadline, self.producer.send_rows(run[0].0, run.len(), record));
             let Ok(taken) = monitor.blocked_on("the cluster", sending).await else { break };
             taken?;
             sent += run.len();

@@ -236,9 +236,12 @@ impl Warming<'_> {
         if self.history.has_texts && !texts.is_empty() {
             self.producer.name_keys(&texts, self.cluster.timeout).await?;
         }
-        let records = (first..).zip(rows.iter().zip(kinds.drain(..)));
-        let records = Vec::from_iter(records.map(|(at, ((key, payload), kind))| Record::new(at, key, kind, payload)));
-        self.producer.send(self.partition, &records).await.map_err(refused)?;
+        let record = |row| {
+            let (key, payload) = rows.row(row);
+            Record::new(first + row as u64, key, kinds[row], payload)
+        };
+        self.producer.send_rows(self.partition, rows.len(), record).await.map_err(refused)?;
+        kinds.clear();
         let next = first + rows.len() as u64;
         rows.clear();
         self.counts.handled.store(next, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! The records of one call, as a list or as columns. They are checked and queued where they lie, without an object for each.
+//! The records of one call, as a list, as columns or as a function of the row. They are checked and queued where they lie, without an object for each.
 
 use ringfleet_abi::ActorKey;
 use ringfleet_abi::limits::BULK_BYTES_MAX;
@@ -32,6 +32,8 @@ impl<'a> Columns<'a> {
 pub(super) enum Input<'a> {
     Records(&'a [Record<'a>]),
     Columns(Columns<'a>),
+    /// So many rows, and the record of each.
+    Rows(usize, &'a (dyn Fn(usize) -> Record<'a> + Sync)),
 }
 
 impl Input<'_> {
@@ -39,6 +41,7 @@ impl Input<'_> {
         match self {
             Self::Records(records) => records.len(),
             Self::Columns(columns) => columns.keys.len(),
+            Self::Rows(count, _) => count,
         }
     }
 }
@@ -58,6 +61,7 @@ impl Producer {
         match input {
             Input::Records(records) => self.check_each(partition, records.iter().copied()),
             Input::Columns(columns) => self.check_each(partition, (0..input.len()).map(|row| columns.record(row))),
+            Input::Rows(count, record) => self.check_each(partition, (0..count).map(record)),
         }
     }
 
@@ -99,6 +103,7 @@ impl Producer {
         match input {
             Input::Records(records) => self.take_each(partition, count, |row| records[first + row]),
             Input::Columns(columns) => self.take_each(partition, count, |row| columns.record(first + row)),
+            Input::Rows(_, record) => self.take_each(partition, count, |row| record(first + row)),
         }
     }
 

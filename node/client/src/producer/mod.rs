@@ -224,6 +224,17 @@ impl Producer {
         self.send_input(partition, Input::Columns(Columns { positions, keys, kind, payloads, payload_bytes })).await
     }
 
+    /// [`Producer::send`] for `count` records that the caller has in its own columns. `record` is called several times for a row.
+    #[doc(hidden)]
+    pub async fn send_rows<'a>(
+        &mut self,
+        partition: u32,
+        count: usize,
+        record: impl Fn(usize) -> Record<'a> + Sync,
+    ) -> Result<(), ProducerError> {
+        self.send_input(partition, Input::Rows(count, &|row| record(row))).await
+    }
+
     /// Says that the partition has no further records below `next`: they were skipped, or it begins there.
     ///
     /// # Errors

@@ -237,10 +237,12 @@ impl Resumable<'_> {
             for act in batch.acts_within(rows) {
                 match act {
                     Act::Rows(range) => {
-                        let record = |at| (batch.first_row + at as u64, batch.rows.row(at));
-                        let records = range.map(record).map(|(row, (key, bytes))| Record::new(row, key, kind, bytes));
+                        let record = |row| {
+                            let (key, bytes) = batch.rows.row(range.start + row);
+                            Record::new(batch.first_row + (range.start + row) as u64, key, kind, bytes)
+                        };
                         sender
-                            .while_acknowledged(self.producer.send(batch.partition, &Vec::from_iter(records)))
+                            .while_acknowledged(self.producer.send_rows(batch.partition, range.len(), record))
                             .await?;
                     }
                     Act::Unsent(range, why) => {
