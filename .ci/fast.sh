@@ -4,7 +4,7 @@
 scripts() {
     find deploy -name '*.sh' -exec shellcheck --external-sources {} +
     shellcheck --external-sources .ci/run .ci/*.sh tests/*.sh tests/fixtures/record.sh
-    shellcheck .cargo/run.sh tests/device/run.sh ctl/python/tests/run.sh tests/rpc/run.sh tests/device/emulated.sh node/gpu/tests/emulator/build.sh
+    shellcheck .cargo/run.sh tests/device/{run,three-cores}.sh ctl/python/tests/run.sh tests/rpc/run.sh tests/device/emulated.sh node/gpu/tests/emulator/build.sh
 }
 
 python_lint() {

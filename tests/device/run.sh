@@ -19,6 +19,15 @@ python-actor     30  240  ringfleet       python
 features        120  480  ringfleet       python
 bench-features   90  300  ringfleet       -
 bench-heavy-model 180 560 ringfleet       -
+scale-workers    90  300  ringfleet       -
+scale-1-node     60  240  ringfleet       -
+scale-4-nodes    45  240  ringfleet       -
+test-recovery    30  120  gpus            -
+test-migration   60  400  gpus            -
+test-conformance 55  300  on_gpu          -
+test-process     30  300  on_gpu          -
+test-kernel     175  400  on_gpu          -
+test-apps        60  300  on_gpu          -
 report          120  610  ringfleet       -
 self-test       140  480  ringfleet       -
 bench           180  420  ringfleet       -
@@ -34,16 +43,11 @@ test-start       15  120  on_gpu          -
 nvshmem-alone     5   60  on_gpu          library
 bench-ingest     40  150  ringfleet       -
 bench-ingest-copy 40 150  ringfleet       -
-test-recovery    30  120  gpus            -
-test-conformance 55  300  on_gpu          -
 test-transfer    10  300  on_gpu          -
 test-wide-block  60  300  on_gpu          -
 test-wide        30  300  on_gpu          -
 test-wide-cluster 60 300  on_gpu          -
 test-wide-apps  120  400  gpus            -
-test-process     30  300  on_gpu          -
-test-kernel     175  400  on_gpu          -
-test-apps        60  300  on_gpu          -
 bench-wavesim    90  400  ringfleet       -
 bench-audio      60  240  ringfleet       -
 bench-montecarlo 60  240  ringfleet       -
@@ -53,7 +57,6 @@ alone-flights    30  120  ringfleet       -
 alone-graph      20  120  ringfleet       -
 alone-txmon      20  120  ringfleet       -
 alone-nexmark    20  120  ringfleet       -
-test-migration   60  400  gpus            -
 bench-durability 60  180  ringfleet       -
 bench-cluster   150  500  ringfleet       -
 bench-99k       180  420  ringfleet       -
@@ -86,6 +89,9 @@ command_of() {
     bench-features) command=("${features[@]}") ;;
     # Half the events that 16 cores get by default, because the CPU threads and the check walk 13 times as many nodes for each.
     bench-heavy-model) command=("${features[@]}" --trees 1000 --depth 8 --events 12000000) ;;
+    scale-workers) command=("$ringfleet" bench features --devices cpu:12 --against cpu:3) ;;
+    # Four clients, for the cores that four nodes leave of 16.
+    scale-*) command=("$ringfleet" bench features --nodes "${1//[^0-9]/}" --devices cpu:3 --clients 4 --executable "$here/three-cores.sh") ;;
     # The report keeps its limit by itself, and then still says what it has.
     report) command=("$ringfleet" bench report --devices gpu:0 --out "$out/report.json" --time-limit $(($2 - 10))) ;;
     demo-*) command=("$ringfleet" demo --app "${1#demo-}") ;;
@@ -177,7 +183,7 @@ build() (
         strip -o "$to/python/ringfleet/_native.abi3.so" "${CARGO_TARGET_DIR:-target}/release/libringfleet_python.so" || exit 1
     fi
     cp node/gpu/examples/cuda_bench/run.sh "$to/cuda_bench.sh"
-    cp "$here/run.sh" "$here/features.py" ctl/python/examples/first_answer.py tests/peers/{score,wavesim,montecarlo}.{py,cu} tests/peers/{audio,graph}.py "$to/"
+    cp "$here"/{run.sh,three-cores.sh,features.py} ctl/python/examples/first_answer.py tests/peers/{score,wavesim,montecarlo}.{py,cu} tests/peers/{audio,graph}.py "$to/"
     git describe --always --dirty >"$to/commit"
     ls -l "$to"
 )

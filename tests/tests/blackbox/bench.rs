@@ -149,6 +149,12 @@ fn features_are_checked_and_each_stage_has_its_cpu_time_and_its_limit() {
 }
 
 #[test]
+fn features_are_checked_on_several_nodes() {
+    let rows = features(&["--devices", "cpu:1", "--nodes", "2"]);
+    assert!(rows[0]["serial_stages"]["journal"]["busy_share"].as_f64() > Some(0.0), "{rows:#?}");
+}
+
+#[test]
 #[ignore = "full tier: load"]
 fn full_load_features_are_repeated_on_other_devices_and_from_a_named_executable() {
     let rows = features(&["--devices", "process:cpu:2", "--against", "cpu:1", "--executable", BINARY]);

@@ -50,12 +50,15 @@ const EVENTS_PER_CLIENT: u64 = 4_000_000;
 /// Arguments of `bench features`.
 #[derive(Clone, Debug, Args)]
 pub struct FeaturesArgs {
-    /// Devices of the node: auto (a GPU if there is one), or a list as for `node --devices`.
+    /// Devices of a node: auto (a GPU if there is one), or a list as for `node --devices`.
     #[arg(long, value_name = "LIST", default_value = "auto")]
     devices: String,
     /// Measure on these devices too, and print the ratio. May be repeated.
     #[arg(long, value_name = "LIST")]
     against: Vec<String>,
+    /// Nodes, each with those devices.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u16).range(1..=16))]
+    nodes: u16,
     /// Events to send [default: 4000000 for each client].
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=1 << 30))]
     events: Option<u64>,
@@ -115,6 +118,7 @@ pub async fn run(app: &App, args: &FeaturesArgs) -> CtlResult {
         cores,
         events,
         keys: bench.workload.cards_per_producer * producers,
+        nodes: args.nodes,
         clients: producers,
         shards: args.shards,
         model: bench.model.description().to_owned(),
@@ -124,7 +128,8 @@ pub async fn run(app: &App, args: &FeaturesArgs) -> CtlResult {
     for devices in &choices {
         out::say(format_args!("measuring features on {devices}"));
         let configure = |config: &mut LocalConfig| {
-            (config.devices, config.executable) = (vec![devices.clone()], executable.clone());
+            (config.nodes, config.devices) = (args.nodes, vec![devices.clone(); args.nodes.into()]);
+            config.executable.clone_from(&executable);
         };
         let measure = async |bed: &mut Testbed| {
             report.add(devices, bench.measure(bed).await);
@@ -208,7 +213,8 @@ impl Bench<'_> {
         let events = workload.events as f64;
         let seconds = |until: Instant| (until - started).as_secs_f64();
         let per_event = |seconds: f64| seconds * 1e9 / events;
-        let (producer, reader, pages) = (producer.as_secs_f64(), reader.as_secs_f64(), [&before.page, &after.page]);
+        let (producer, reader) = (producer.as_secs_f64(), reader.as_secs_f64());
+        let pages = [&before.pages[..], &after.pages];
         let serial_stages = Run { events, seconds: seconds(ended), producer, reader, pages }.loads();
         Ok(Measured {
             busiest_stage: busiest(&serial_stages),

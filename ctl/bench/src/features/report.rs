@@ -47,6 +47,7 @@ pub(super) struct Report {
     pub(super) cores: usize,
     pub(super) events: u64,
     pub(super) keys: u64,
+    pub(super) nodes: u16,
     pub(super) clients: u64,
     pub(super) shards: u16,
     pub(super) model: String,
@@ -92,9 +93,11 @@ impl Report {
             line(stage, &|measured| *measured.stage_cpu_ns_per_event.get(stage)?);
         }
         line("total", &|measured| measured.cpu_ns_per_event);
-        let Self { cores, clients, shards, model, .. } = self;
+        let Self { cores, nodes, clients, shards, model, .. } = self;
         let (events, keys) = (thousands(self.events), thousands(self.keys));
-        let sizes = format!("cores: {cores}, clients: {clients}, events: {events}, keys: {keys}, shards: {shards}");
+        let sizes = format!(
+            "cores: {cores}, nodes: {nodes}, clients: {clients}, events: {events}, keys: {keys}, shards: {shards}"
+        );
         format!("{sizes}, model: {model}\n{}\n{}\n{}", rates.render(), stages.render(), self.serial_table())
     }
 

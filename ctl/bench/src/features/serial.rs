@@ -28,8 +28,8 @@ pub(super) struct Run<'a> {
     pub(super) producer: f64,
     /// The same of the thread that has read the topic.
     pub(super) reader: f64,
-    /// The node's metrics before and after.
-    pub(super) pages: [&'a Metrics; 2],
+    /// Each node's metrics before and after. A stage's load is that of the node where it is busiest.
+    pub(super) pages: [&'a [Metrics]; 2],
 }
 
 impl Run<'_> {
@@ -46,11 +46,12 @@ impl Run<'_> {
             "journal" => "ringfleet_node_journal_write_seconds_total",
             _ => "ringfleet_stage_busy_seconds_total",
         };
-        let [before, after] = self.pages.map(|page| {
+        let seconds = |page: &Metrics| {
             let own = page.named(name).filter(|sample| sample.label("stage").is_none_or(|label| label == stage));
             own.map(|sample| sample.value).reduce(|sum, value| sum + value)
-        });
-        Some(after? - before.unwrap_or(0.0))
+        };
+        let nodes = self.pages[0].iter().zip(self.pages[1]);
+        nodes.filter_map(|(before, after)| Some(seconds(after)? - seconds(before).unwrap_or(0.0))).reduce(f64::max)
     }
 }
 
@@ -72,7 +73,9 @@ mod tests {
              ringfleet_node_journal_write_seconds_total{group=\"default\"} 4\n\
              ringfleet_stage_busy_seconds_total{stage=\"pump\"} 2\n",
         );
-        let loads = Run { events: 800.0, seconds: 8.0, producer: 0.5, reader: 2.0, pages: [&before, &after] }.loads();
+        let quieter = Metrics::parse("ringfleet_agent_loop_busy_seconds_total 0.5\n");
+        let pages = [&[before, Metrics::default()][..], &[after, quieter]];
+        let loads = Run { events: 800.0, seconds: 8.0, producer: 0.5, reader: 2.0, pages }.loads();
         let found = SERIAL_STAGES.map(|stage| loads[stage].map(|load| (load.busy_share, load.saturates_per_second)));
         let quarter = Some((0.25, 400.0));
         assert_eq!(found, [Some((0.0625, 1600.0)), Some((0.125, 800.0)), Some((0.5, 200.0)), quarter, None, quarter]);

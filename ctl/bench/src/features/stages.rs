@@ -19,13 +19,13 @@ pub(super) struct Clocks {
     cluster: f64,
     workers: f64,
     pump_threads: f64,
-    /// The node's page, which has the time of its tasks.
-    pub(super) page: Metrics,
+    /// Each node's page, which has the time of its tasks.
+    pub(super) pages: Vec<Metrics>,
 }
 
 impl Clocks {
     pub(super) async fn read(bed: &Testbed) -> CtlResult<Self> {
-        let page = bed.metrics().await?.pop().unwrap_or_default();
+        let pages = bed.metrics().await?;
         let started = bed.local.processes().iter().filter_map(|process| u32::try_from(process.pid?).ok());
         let pids = Vec::from_iter(started.flat_map(family));
         let threads = |prefixes: &[&str]| pids.iter().map(|pid| thread_seconds(*pid, prefixes)).sum();
@@ -34,7 +34,7 @@ impl Clocks {
             cluster: pids.iter().filter_map(|pid| process_seconds(*pid)).sum(),
             workers: threads(&["ringfleet-w"]),
             pump_threads: threads(&["pump-", "ingress-"]),
-            page,
+            pages,
         })
     }
 
@@ -42,7 +42,8 @@ impl Clocks {
     pub(super) fn since(&self, before: &Self, reader: f64) -> (f64, [Option<f64>; STAGES.len()]) {
         let own = self.own - before.own;
         let total = own + self.cluster - before.cluster;
-        let tasks = |stage| Some(stage_seconds(&self.page, stage)? - stage_seconds(&before.page, stage)?);
+        let of_nodes = |it: &Self, stage| it.pages.iter().map(|page| stage_seconds(page, stage)).sum::<Option<f64>>();
+        let tasks = |stage| Some(of_nodes(self, stage)? - of_nodes(before, stage)?);
         let mut stages = STAGES.map(|stage| match stage {
             // The time of a process is rounded down to hundredths of a second, so a difference may be negative.
             "client" => Some((own - reader).max(0.0)),
@@ -65,8 +66,8 @@ mod tests {
     fn the_stages_add_up_to_the_total_and_those_that_a_node_does_not_time_count_as_other() {
         let clocks = |scale: f64| {
             let line = |stage| format!("ringfleet_stage_cpu_seconds_total{{stage=\"{stage}\"}} {scale}\n");
-            let page = Metrics::parse(&["link", "pump"].map(line).concat());
-            Clocks { own: 3.0 * scale, cluster: 20.0 * scale, workers: 5.0 * scale, pump_threads: 2.0 * scale, page }
+            let pages = vec![Metrics::parse(&["link", "pump"].map(line).concat())];
+            Clocks { own: 3.0 * scale, cluster: 20.0 * scale, workers: 5.0 * scale, pump_threads: 2.0 * scale, pages }
         };
         let expected = [Some(2.5), Some(1.0), None, Some(3.0), None, Some(5.0), None, None, Some(0.5), Some(11.0)];
         assert_eq!(clocks(2.0).since(&clocks(1.0), 0.5), (23.0, expected));
