@@ -21,6 +21,7 @@ mod inspecting;
 mod keys;
 mod layouts;
 mod log;
+mod manual;
 mod messaging;
 mod migration;
 mod new_sets;
