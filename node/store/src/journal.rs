@@ -148,7 +148,7 @@ impl JournalWriter {
     async fn write(&mut self, segment: Bytes) -> Result<u64, StoreError> {
         let key = keys::segment(&self.stream, self.next);
         (self.unconfirmed, self.bytes) = (Some(segment.clone()), segment.len() as u64);
-        if !self.store.create(&key, segment.clone()).await? {
+        if !self.store.create_uncached(&key, segment.clone()).await? {
             if self.store.get(&key, None).await.map_err(contended)? != segment {
                 return Err(StoreError::Sealed { stream: self.stream.id });
             }

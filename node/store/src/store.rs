@@ -154,6 +154,14 @@ impl Store {
         self.write(key, bytes, PutMode::Create).await
     }
 
+    /// [`Store::create`] of an object that is unlikely to be read.
+    pub(crate) async fn create_uncached(&self, key: &str, bytes: Bytes) -> Result<bool, StoreError> {
+        let outgoing = self.encrypt(key, std::slice::from_ref(&bytes)).await?;
+        let send =
+            || self.backend.create_uncached(&self.env, key, outgoing.encrypted.as_ref().unwrap_or(&bytes).clone());
+        Ok(self.request(("write", key), Some(ErrorKind::AlreadyExists), send).await?.is_some())
+    }
+
     async fn write(&self, key: &str, bytes: Bytes, mode: PutMode) -> Result<bool, StoreError> {
         let outgoing = self.encrypt(key, std::slice::from_ref(&bytes)).await?;
         self.put_stored(key, outgoing.encrypted.clone().unwrap_or(bytes), mode).await

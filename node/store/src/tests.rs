@@ -292,6 +292,22 @@ fn a_large_file_of_a_folder_has_exactly_its_parts_and_replaces_the_one_before() 
 }
 
 #[test]
+fn a_large_journal_segment_of_a_folder_is_created_whole_and_never_replaces_another() {
+    let folder = tempfile::tempdir().unwrap();
+    run(async |env, _, _| {
+        let store = in_folder(&env, folder.path()).await;
+        let bytes = bytes::Bytes::from(noise(3, 3 << 20));
+        for (number, end) in [300_001, (2 << 20) + 4_099, 128 << 10, 9].into_iter().enumerate() {
+            let key = format!("journal/new/{number}");
+            assert!(store.create_uncached(&key, bytes.slice(..end)).await.unwrap());
+            assert!(!store.create_uncached(&key, bytes.slice(1..)).await.unwrap(), "C5: {key} was replaced");
+            assert!(store.get(&key, None).await.unwrap() == bytes[..end], "{end} bytes");
+            assert_eq!(std::fs::read_dir(folder.path().join("journal/new")).unwrap().count(), number + 1);
+        }
+    });
+}
+
+#[test]
 fn every_damaged_or_missing_object_is_named() {
     run(async |_, store, backend| {
         let mut group = Group { streams: vec![stream(2, 0)], ..Group::default() };

@@ -48,12 +48,13 @@ impl Folder {
         })
     }
 
-    async fn puts_directly(&self, env: &Env, key: &str, parts: &[Bytes]) -> bool {
+    async fn puts_directly(&self, env: &Env, key: &str, parts: &[Bytes], mode: PutMode) -> bool {
         let is_large = parts.iter().map(Bytes::len).sum::<usize>() >= direct::FILE_BYTES_MIN;
         // `object_store` refuses a key that would leave the folder.
         let Some(key) = object_store::path::Path::parse(key).ok().filter(|_| is_large) else { return false };
         let (root, parts) = (self.path.clone(), parts.to_vec());
-        env.run_blocking(move || direct::replace(&root, key.as_ref(), &parts)).await.is_ok()
+        let write = if mode == PutMode::Create { direct::create } else { direct::replace };
+        env.run_blocking(move || write(&root, key.as_ref(), &parts)).await.is_ok()
     }
 
     async fn check_identity(&self) -> io::Result<()> {
@@ -95,8 +96,18 @@ impl Backend for Folder {
         Box::pin(async move {
             self.check_identity().await?;
             // Where a direct write fails, an ordinary one succeeds or names the cause.
-            if !self.puts_directly(env, key, parts).await {
+            if !self.puts_directly(env, key, parts, PutMode::Overwrite).await {
                 self.synced.put_joined(env, key, parts).await?;
+            }
+            self.check_identity().await
+        })
+    }
+
+    fn create_uncached<'a>(&'a self, env: &'a Env, key: &'a str, bytes: Bytes) -> BackendFuture<'a, ()> {
+        Box::pin(async move {
+            self.check_identity().await?;
+            if !self.puts_directly(env, key, std::slice::from_ref(&bytes), PutMode::Create).await {
+                self.synced.put(key, bytes, PutMode::Create).await?;
             }
             self.check_identity().await
         })

@@ -29,6 +29,10 @@ impl Backend for Keyed {
         self.backend.put_joined(env, key, parts)
     }
 
+    fn create_uncached<'a>(&'a self, env: &'a Env, key: &'a str, bytes: Bytes) -> BackendFuture<'a, ()> {
+        self.backend.create_uncached(env, key, bytes)
+    }
+
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> BackendFuture<'a, Bytes> {
         self.backend.get(key, range)
     }

@@ -70,6 +70,11 @@ pub trait Backend: Send + Sync + Debug {
         self.put(key, parts.concat().into(), PutMode::Overwrite)
     }
 
+    /// [`Backend::put`] with [`PutMode::Create`], of an object that is unlikely to be read.
+    fn create_uncached<'a>(&'a self, _env: &'a Env, key: &'a str, bytes: Bytes) -> BackendFuture<'a, ()> {
+        self.put(key, bytes, PutMode::Create)
+    }
+
     /// Reads an object, or the part of `range` that it has. Fails with [`io::ErrorKind::NotFound`] if there is none.
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> BackendFuture<'a, Bytes>;
 
