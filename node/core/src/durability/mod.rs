@@ -78,7 +78,7 @@ enum Phase {
     Stopping(Option<Flush>),
     Restoring,
     Replaying,
-    /// The last replies of the replay leave the devices.
+    /// The messages that the replay has caused are handled, and its last replies leave the devices.
     Finishing(Flush),
 }
 

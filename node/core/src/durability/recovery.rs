@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use ringfleet_abi::{SetId, ShardId, TransferError};
+use ringfleet_abi::{SetId, ShardId, ShardIndex, TransferError};
 use ringfleet_control::durability::GroupEvent;
 use ringfleet_proto::durable::ShardImage;
 use ringfleet_proto::limits::{BACKOFF_MS_FIRST, FRAME_ENVELOPES_MAX};
 use ringfleet_proto::now::{NS_PER_MS, Now};
+use ringfleet_proto::outbound::Mark;
 
 use super::paused::Step;
 use super::{Context, Durable, Group, Phase};
@@ -25,6 +26,9 @@ const RETRY_MS: u64 = 10_000;
 const TIMERS_WAIT_MS_MAX: u64 = 5_000;
 /// Time for the workers to hear that timers wait, before they get the overdue ones.
 const TIMERS_NOTICE_MS: u64 = 20;
+/// How many actors deep a recovery waits for the messages that its replay has caused. It cannot wait for all, because actors may keep
+/// each other busy for ever.
+const HOPS_AWAITED: u8 = 8;
 /// A shard and its copy take at most so many times the bytes of its image.
 const IMAGE_GROWTH_MAX: u64 = 4;
 /// The advice to an operator whose device has no room.
@@ -48,6 +52,10 @@ pub(super) struct Recovery {
     /// When every clock is past the timestamps of the abandoned timeline.
     start_ns: u64,
     feeds: BTreeMap<ShardId, ReplayCursor>,
+    /// How many hops of the replay's messages have been handled.
+    hops: u8,
+    /// The last message of the present hop in each channel that still waits, once the devices have given up that hop's messages.
+    awaited: Option<Vec<Mark>>,
 }
 
 /// A shard's replay in progress. Positions count its envelopes.
@@ -65,6 +73,23 @@ struct ReplayCursor {
 }
 
 impl Recovery {
+    /// Whether the group's shards have handled what was in this node's channels at the first call for this hop.
+    fn has_handled_hop(&mut self, sets: &[u16], cx: &Context<'_>) -> bool {
+        let marks = self.awaited.get_or_insert_with(|| {
+            let sets = sets.iter().filter_map(|&set| Some((SetId(set), cx.residence.set(SetId(set))?.shards)));
+            let shards =
+                sets.flat_map(|(set, shards)| (0..shards).map(move |index| ShardId::new(set, ShardIndex(index))));
+            shards.filter_map(|shard| cx.outbound.last_of(shard)).collect()
+        });
+        marks.retain_mut(|mark| {
+            if cx.outbound.is_renumbered(mark) {
+                *mark = cx.outbound.last_of(mark.shard()).unwrap_or(*mark);
+            }
+            cx.outbound.is_waiting(mark)
+        });
+        self.awaited.take_if(|marks| marks.is_empty()).is_some()
+    }
+
     pub(super) fn replay_of(&self, shard: ShardId) -> Option<&Replay> {
         Some(&self.feeds.get(&shard)?.replay)
     }
@@ -320,6 +345,12 @@ impl Durable {
             return None;
         }
         let recovery = group.recovery.as_mut()?;
+        // C5: once the group has recovered, a full node refuses new actors again, also those that the replay's messages would start.
+        if recovery.hops < HOPS_AWAITED {
+            let is_handled = recovery.has_handled_hop(&group.view.sets, cx);
+            recovery.hops += u8::from(is_handled);
+            return is_handled.then(|| Phase::Finishing(cx.flush_devices_of(&group.shards)));
+        }
         for (&shard, feed) in recovery.feeds.iter_mut().filter(|_| !recovery.is_foreign) {
             let filters = &mut feed.replay.filters;
             if !filters.is_empty() && !cx.inbound.import(shard, filters, cx.now.mono_ns) {

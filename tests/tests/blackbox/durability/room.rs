@@ -5,6 +5,7 @@ use std::ops::Range;
 use anyhow::{Context as _, Result, ensure};
 use ringfleet_abi::{DeadReason, Verdict};
 use ringfleet_actors::counter::{Add, Count, Counter, Read};
+use ringfleet_actors::hop::{Hop, Step};
 use ringfleet_client::{AskError, FlushError, RefusedReason, Session};
 use ringfleet_proto::control::{Durability, Manifest};
 use ringfleet_tests::bank;
@@ -71,6 +72,63 @@ fn a_full_shard_refuses_loudly_blocks_nothing_and_journals_no_refusal() {
         ensure!([total(&session, 0).await?, total(&session, 99).await?] == [2, 3]);
         until_actors(&cluster, 100).await?;
         ensure!(total(&session, 100).await.is_err());
+        cluster.stop().await
+    });
+}
+
+#[test]
+fn a_recovery_keeps_the_actors_that_its_replay_starts_through_other_actors_beyond_a_lower_limit() {
+    const STEPS: u64 = 20_000;
+    const TTL: u32 = 5;
+    run(async |env| {
+        let flags = tempfile::NamedTempFile::new()?;
+        let script = format!("exec \"$0\" \"$@\" $(cat {})", flags.path().display());
+        let mut cluster = TestCluster::start(&env, BINARY, |config| {
+            small(config);
+            (config.nodes, config.lease_ms) = (1, None);
+            config.hosts = vec![host(&[]), host(&["sh", "-c", &script])];
+        })
+        .await?;
+        let mut set = one_journaled_shard();
+        (set.metadata.name, set.spec.actor_type, set.spec.shards) = ("hop".to_owned(), "hop".to_owned(), 4);
+        set.spec.recovery.interval_ms = Some(3_600_000);
+        apply(&cluster, &set)?;
+        let session = cluster.session().await?;
+        for seed in 0..STEPS {
+            session.tell_to(Hop::at(0), &Step { seed, actors: u32::MAX, ttl: TTL }).await?;
+        }
+        session.flush().await?;
+        let steps = i128::from(STEPS) * i128::from(TTL + 1);
+        let has_ended = async || Ok(cluster.metric("ringfleet_messages_handled_total").await? == steps);
+        cluster.until("all steps", has_ended).await?;
+        let actors = cluster.metric("ringfleet_worker_actors").await?;
+        ensure!(actors > steps / 2, "{actors} actors");
+
+        std::fs::write(flags.path(), "--actors-per-shard 100")?;
+        restart(&mut cluster, "n1").await?;
+        bank::recovered(&cluster, 0).await?;
+        until_actors(&cluster, actors).await?;
+        cluster.stop().await
+    });
+}
+
+#[test]
+fn status_warns_after_a_volatile_set_has_started_over_but_not_after_it_has_moved() {
+    const WARNING: &str = "has restarted shards of the volatile set counter empty";
+    run(async |env| {
+        let mut cluster = TestCluster::start(&env, BINARY, small).await?;
+        let mut set = counters();
+        (set.spec.durability, set.spec.recovery.interval_ms) = (Durability::Volatile, None);
+        apply(&cluster, &set)?;
+        let session = cluster.session().await?;
+        add(&session, 0..100).await?;
+        session.flush().await?;
+        printed(&cluster, "drain node n2", 0)?;
+        let is_reported = async || Ok(printed(&cluster, "get nodes -o json", 0)?.contains("\"actors\": 100,"));
+        cluster.until("the moved actors", is_reported).await?;
+        ensure!(!printed(&cluster, "status", 0)?.contains(WARNING));
+        restart(&mut cluster, "n1").await?;
+        until_status_says(&cluster, WARNING).await?;
         cluster.stop().await
     });
 }
