@@ -2,14 +2,39 @@
 
 use std::time::Duration;
 
-use ringfleet_proto::control::{Conditions, NodeView};
+use ringfleet_env::Instant;
+use ringfleet_proto::control::{Conditions, Durability, NodeView};
 
 use crate::shared::Shared;
 
 /// How long `status` warns of a vanished object. Whatever deleted it may do so again.
 const VANISHED_FOR: Duration = Duration::from_secs(3600);
 
-pub(crate) fn current(shared: &Shared, view: Option<&NodeView>) -> Conditions {
+/// How long `status` says that a volatile set has lost state.
+const EMPTIED_FOR: Duration = Duration::from_secs(3600);
+
+/// Notices when this node starts a volatile shard whose earlier state has not come with it.
+#[derive(Debug, Default)]
+pub(crate) struct Emptied {
+    view_index: u64,
+    /// The set of the last such shard, and when it was noticed.
+    last: Option<(u16, Instant)>,
+}
+
+impl Emptied {
+    fn recent_set(&mut self, view: &NodeView, incarnation: u64, now: Instant) -> Option<u16> {
+        let seen = std::mem::replace(&mut self.view_index, view.index);
+        if view.index != seen {
+            let is_volatile = |id| view.sets.iter().any(|set| set.set == id && set.durability == Durability::Volatile);
+            let mut new = view.shards.iter().filter(|it| it.incarnation == incarnation && it.since_index > seen);
+            let emptied = new.find(|it| it.epoch > 1 && it.moves == 0 && is_volatile(it.set));
+            self.last = emptied.map(|shard| (shard.set, now)).or(self.last);
+        }
+        self.last.filter(|(_, at)| now < *at + EMPTIED_FOR).map(|(set, _)| set)
+    }
+}
+
+pub(crate) fn current(shared: &Shared, view: Option<&NodeView>, emptied: &mut Emptied) -> Conditions {
     let mut conditions = Conditions::default();
     if let Some(link) = shared.link_health() {
         conditions.certificate_expiry_s = Some(link.certificate_expiry_s);
@@ -29,6 +54,7 @@ pub(crate) fn current(shared: &Shared, view: Option<&NodeView>) -> Conditions {
         let id = |name: &str| Some(view?.sets.iter().find(|set| set.name == name)?.set);
         conditions.shed_set = snapshot.overload.shedding().find_map(id);
         conditions.full_set = snapshot.overload.full().find_map(id);
+        conditions.emptied_set = view.and_then(|view| emptied.recent_set(view, snapshot.incarnation, shared.env.now()));
         (conditions.dropping_set, conditions.dropping_for_s) = snapshot.telemetry.dropping().unzip();
         let mut vanished = snapshot.groups.values().filter_map(|group| group.vanished_at);
         conditions.objects_vanished = vanished.any(|at| shared.env.now() < at + VANISHED_FOR);

@@ -128,6 +128,14 @@ const NODE_WARNINGS: &[NodeCheck] = &[
             "was lost {losses} times in a row, and gets no shards until it is stable or `ringfleet uncordon {name}`"
         ))
     },
+    |state, node| {
+        let set = state.sets.iter().find(|set| Some(set.set) == node.load.conditions.emptied_set)?;
+        Some(format!(
+            "has restarted shards of the volatile set {} empty within the last hour, because their node or device \
+             was gone or their state was discarded",
+            set.document.metadata.name
+        ))
+    },
     |_, node| {
         let text =
             "found objects missing from the store within the last hour; its log names them. Find what deletes them";

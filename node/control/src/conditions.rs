@@ -38,6 +38,9 @@ exported! {
         /// A set that was refused new actors in the last five minutes.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub full_set: Option<u16>,
+        /// A volatile set of which the node has started a shard empty in the last hour, after the shard had run elsewhere or earlier.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub emptied_set: Option<u16>,
         /// GPUs that a failure has put into safe mode, if there are any.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub gpus_in_safe_mode: Option<u32>,

@@ -12,6 +12,7 @@ use ringfleet_proto::control::{Load, NodeView};
 use super::TURN_MAX;
 use super::connections::Connections;
 use super::devices::Devices;
+use crate::conditions::Emptied;
 use crate::faults::Faults;
 use crate::membership::Membership;
 use crate::metrics::{KeyTexts, Producers};
@@ -47,6 +48,7 @@ pub(super) struct Snapshots {
     faults: Faults,
     /// The search for failed shards may visit every shard, so after one that found none the next waits until then.
     search_at: Instant,
+    emptied: Emptied,
 }
 
 impl Snapshots {
@@ -58,6 +60,7 @@ impl Snapshots {
             is_stale: true,
             faults: Faults::default(),
             search_at: Instant::ZERO,
+            emptied: Emptied::default(),
         }
     }
 
@@ -143,7 +146,13 @@ impl Snapshots {
         failed as u32
     }
 
-    fn load(&self, ledger: &Ledger, counters: &[Vec<WorkerCounters>], shards_failed: u32, from: &Sources<'_>) -> Load {
+    fn load(
+        &mut self,
+        ledger: &Ledger,
+        counters: &[Vec<WorkerCounters>],
+        shards_failed: u32,
+        from: &Sources<'_>,
+    ) -> Load {
         let mut workers = WorkerCounters::default();
         counters.iter().flatten().for_each(|worker| workers.add(worker));
         let in_flight = u64::try_from(workers.in_flight()).unwrap_or(0);
@@ -158,7 +167,7 @@ impl Snapshots {
             restarts: workers.restarts,
             escalations: workers.escalations,
             memory_used_bytes: workers.actor_bytes_now,
-            conditions: crate::conditions::current(&self.shared, from.view),
+            conditions: crate::conditions::current(&self.shared, from.view, &mut self.emptied),
             shards_failed,
         }
     }
