@@ -289,7 +289,7 @@ fn full_durability_a_topic_survives_a_restore_the_deletion_of_its_sets_and_a_pru
         declare(&new, HOUR_MS, "")?;
         sell(&new.session().await?, 1).await?;
         checkpoint(&new)?;
-        printed(&new, "checkpoint prune --yes", 0)?;
+        printed(&new, &format!("checkpoint prune {second} --yes"), 0)?;
         let last = read(&new.client, Start::Earliest).await?;
         ensure!(last.starts_with(&all) && last.len() as u64 == 7 * KEYS);
         printed(&new, "checkpoint verify", 0)?;

@@ -64,8 +64,10 @@ fn prune_deletes_a_deleted_group_only_when_told_to_and_never_a_running_one() {
             printed(&cluster, &format!("checkpoint prune {deleted} {running} --yes"), 3)?
                 .contains("group default uses")
         );
+        // So young a folder could be that of a running cluster with the same name.
+        ensure!(printed(&cluster, "checkpoint prune --yes", 0)?.contains("name it to prune it"));
         ensure!(left() == [true; 2]);
-        println!("{listed}{}", printed(&cluster, "checkpoint prune --yes", 0)?);
+        println!("{listed}{}", printed(&cluster, &format!("checkpoint prune {deleted} --yes"), 0)?);
         ensure!(left() == [false; 2] && printed(&cluster, "checkpoint prune", 0)? == "nothing to prune\n");
         printed(&cluster, "checkpoint verify", 0)?;
         cluster.stop().await
@@ -207,7 +209,8 @@ fn full_durability_a_group_moves_to_another_store_under_load_and_after_the_loss_
         };
         bank.during(planned).await.with_context(|| cluster.last_logs())?;
         bank.audit().await?;
-        printed(&cluster, &format!("checkpoint prune --store {} --yes", first.display()), 0)?;
+        let folder = bank::group(&cluster.client).await?.prefix;
+        printed(&cluster, &format!("checkpoint prune {folder} --store {} --yes", first.display()), 0)?;
         ensure!(objects(&cluster, "data").is_empty());
 
         // Both nodes have executed tells that no store has.

@@ -15,11 +15,14 @@ use crate::out::{self, Table, thousands};
 use crate::{groups, node_store, stores};
 
 const ATTEMPT: &str = "pruning the store";
+/// A folder does not say which of several clusters of one name has written it. So a younger one is pruned only if it is named.
+const AGE_MS_MIN: u64 = 24 * 3_600_000;
 
 /// Arguments of `checkpoint prune`.
 #[derive(Debug, Args)]
 pub struct PruneArgs {
-    /// Folders as `checkpoint list --store` shows them [default: all unused ones of clusters with this one's name].
+    /// Folders as `checkpoint list --store` shows them [default: all unused ones of clusters with this one's name that
+    /// have had no checkpoint for a day].
     #[arg(value_name = "FOLDER")]
     folders: Vec<String>,
     /// The store [default: that of the cluster's groups].
@@ -92,8 +95,14 @@ pub(super) async fn prune(app: &App, args: &PruneArgs) -> CtlResult {
         };
         // Without a manifest the name is all there is, and cluster `a` cannot tell its folders from those of `a-b`.
         let is_own = manifest.as_ref().is_some_and(|manifest| manifest.cluster == name);
-        if is_own || !args.folders.is_empty() {
-            let time_ms = manifest.as_ref().map(|manifest| manifest.time_ms);
+        let time_ms = manifest.as_ref().map(|manifest| manifest.time_ms);
+        let age_ms = app.env.wall_ms().saturating_sub(time_ms.unwrap_or(0));
+        if is_own && args.folders.is_empty() && age_ms < AGE_MS_MIN {
+            out::say(format_args!(
+                "{folder} got a checkpoint {} ago, so it may be in use by another cluster named {name}; name it to prune it",
+                groups::span(age_ms)
+            ));
+        } else if is_own || !args.folders.is_empty() {
             let sets = manifest.into_iter().flat_map(|manifest| manifest.sets).map(|set| set.document.metadata.name);
             rows.push(Row { folder, time_ms, sets: sets.collect(), objects_deleted: None });
         } else if manifest.is_none() && folder.starts_with(&format!("{name}-")) {
