@@ -83,6 +83,32 @@ upgrade --set node.replicas=5 >/dev/null
 running coordinator RRRuR
 upgrade --set coordinator.replicas=3,coordinator.allowResize=true >/dev/null
 
+step "a value that a running release cannot take is refused before anything changes"
+bucket=store.url=s3://state/prod,store.secret=keys,store.endpoint=http://minio:9000
+render --set "$bucket" | to_json >"$scratch/release.json"
+upgrade --set "$bucket,coordinator.persistence.size=2048Mi,store.secret=other" >/dev/null
+for change in {coordinator,node}.persistence.{size=4Gi,storageClass=fast} node.persistence.enabled=false coordinator.leaseMs=30000 \
+    clusterDomain=other.local tls.provider=cert-manager,tls.issuerRef.name=ca; do
+    refuses "${change%%=*} cannot change" upgrade --set "$bucket,$change"
+done
+for change in store.url=s3://state/other store.endpoint=http://other:9000 store.url= store.url=,store.claim=shared; do
+    refuses "from s3://state/prod at http://minio:9000 to" upgrade --set "$bucket,$change,store.changeInRevision=7"
+    upgrade --set "$bucket,$change,store.changeInRevision=1" >/dev/null
+done
+render --set store.claim=shared | to_json >"$scratch/release.json"
+upgrade --set store.claim=shared >/dev/null
+refuses "from the claim shared to the claim other" upgrade --set store.claim=other
+render | to_json | jq 'map(select(.metadata.name != "ringfleet-ca"))' >"$scratch/release.json"
+refuses "--set tls.newCaInRevision=1" upgrade
+upgrade --set "tls.newCaInRevision=1,$bucket" >/dev/null
+upgrade --set tls.caSecret=own >/dev/null
+
+step "the controller, the issuer and the cleanup Job follow the log's settings"
+render --set log.format=json,log.filter=error | to_json >"$scratch/all.json"
+for workload in Deployment/controller Deployment/issuer Job/cleanup; do
+    prints '{"RINGFLEET_LOG_FORMAT":"json","RINGFLEET_LOG":"error"}' rendered "${workload%/*}" "${workload#*/}" "$container.env | from_entries"
+done
+
 step "nodes and the ctl pod get what the store needs"
 render | to_json >"$scratch/all.json"
 prints null rendered StatefulSet node .spec.template.spec.serviceAccountName

@@ -1,5 +1,6 @@
 # Values that take the branches of the templates that the defaults do not.
 image: {tag: 20260101, pullSecrets: [registry]}
+admissionPolicy: true
 log: {filter: "ringfleet_node=debug,info", format: json}
 coordinator:
   replicas: 5

@@ -8,7 +8,9 @@ need kubectl helm jq openssl curl
 [[ ${1:-} == *:* && -n ${RINGFLEET_PYTHON_IMAGE:-} ]] || fail "usage: RINGFLEET_PYTHON_IMAGE=IMAGE $0 REPOSITORY:TAG [HELM_FLAG...]"
 
 namespace=ringfleet-test-$(basename "$0" .sh)
+# With these CPU requests, every scenario fits on one host with two cores.
 release=(test "$deploy/helm/ringfleet" --namespace "$namespace" --wait --timeout 10m
+    --set "node.resources.requests.cpu=50m,coordinator.resources.requests.cpu=50m,gateway.resources.requests.cpu=50m"
     --set-string "image.repository=${1%:*},image.tag=${1##*:}" "${@:2}")
 namespaces=()
 # The process that a scenario has left running. What it writes to $scratch/load is shown after a failure.

@@ -23,17 +23,21 @@ log:
 # An upgrade is refused if it would stop a coordinator or node while another is not ready.
 # The refusal names a revision of the release. Put that number here to let this one upgrade through.
 allowUnreadyInRevision: 0
+# Makes Kubernetes refuse such a change from `helm rollback`, `kubectl rollout restart` and Argo CD too.
+# Turn it on if you may create a ValidatingAdmissionPolicy, which takes the rights of a cluster's administrator.
+admissionPolicy: false
 
 coordinator:
   # 1, 3, 5 or 7. A later change needs allowResize and the steps in docs/operate/kubernetes.md.
   replicas: 3
   allowResize: false
   # Actors pause once the coordinators have had no quorum for this long, and a crashed node is replaced after this long.
-  # Read at the first start only.
+  # It cannot change after the install.
   leaseMs: 10000
   # A restarted pod has a new address. Keep this above the TTL of the cluster's DNS, so that every node can
   # find that pod before a rollout or an eviction stops the next one.
   readyDelaySeconds: 35
+  # These cannot change after the install.
   persistence:
     size: 2Gi
     storageClass: ""
@@ -76,7 +80,7 @@ node:
   keyMemoryMiB: 0
   # "device" sums the per-worker series; "worker" exports them all.
   metricsDetail: device
-  # Holds compiled GPU code and the list of suspect devices.
+  # Holds compiled GPU code and the list of suspect devices. These cannot change after the install.
   persistence:
     enabled: true
     size: 2Gi
@@ -114,6 +118,9 @@ store:
   secret: ""
   # Instead of url: a ReadWriteMany PersistentVolumeClaim, mounted at /store.
   claim: ""
+  # An upgrade is refused if it would change url, endpoint or claim, because the durable sets would stop. The refusal names a
+  # revision of the release. Once you have moved the sets, put that number here to let this one upgrade through.
+  changeInRevision: 0
   # A Secret whose key `keys` is a file of `ringfleet store add-key`. With it, a new store is encrypted.
   keysSecret: ""
   # For nodes and the ctl pod. A private CA is trusted once its certificate is mounted in /etc/ssl/certs.
@@ -208,6 +215,8 @@ tls:
   caSecret: ""
   # chart: further CA certificates to trust (PEM), while a CA is replaced.
   trustedCa: ""
+  # chart: an upgrade is refused if the generated CA was deleted. Put the revision that the refusal names here to create a new CA.
+  newCaInRevision: 0
   # cert-manager: an issuer that signs URI names and supplies ca.crt, such as a CA or Vault issuer.
   issuerRef:
     name: ""

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
+use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::runtime::controller::{self, Action, Controller};
 use kube::runtime::watcher;
@@ -93,6 +94,16 @@ async fn reconcile_one(resource: Arc<ActorSet>, context: Arc<Context>) -> kube::
         write_status(api, &resource, &status).await?;
     }
     Ok(Action::requeue(if status.is_ready() { RESYNC } else { RETRY }))
+}
+
+/// Runs after the last reconciliation. If the cluster's namespace is being deleted, no controller will come back, and the finalizers
+/// would keep that namespace for ever. From version 1.33, Kubernetes deletes a namespace's pods first, so this pod still has its rights.
+pub async fn stop(env: &Env, kube: kube::Client, args: &Args) -> kube::Result<()> {
+    let namespace = Api::<Namespace>::all(kube.clone()).get(kube.default_namespace()).await?;
+    if namespace.metadata.deletion_timestamp.is_some() {
+        remove_finalizers(env, kube, &args.namespaces).await?;
+    }
+    Ok(())
 }
 
 /// Lets every ActorSet be deleted without a controller.

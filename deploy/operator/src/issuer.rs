@@ -34,7 +34,7 @@ const CLIENT: &str = "ringfleet-client";
 /// The gateway's, once there are tenants.
 const ALL_TENANTS: &str = "ringfleet-all-tenants";
 
-#[derive(clap::Args)]
+#[derive(Clone, clap::Args)]
 pub struct Args {
     /// Name of the Ringfleet cluster.
     #[arg(long, value_name = "NAME")]

@@ -27,23 +27,32 @@ enum Command {
 fn main() -> anyhow::Result<()> {
     let command = Command::parse();
     let filter = EnvFilter::try_from_env("RINGFLEET_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(std::io::stderr).init();
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(std::io::stderr);
+    if std::env::var_os("RINGFLEET_LOG_FORMAT").is_some_and(|format| format == "json") {
+        log.json().init();
+    } else {
+        log.init();
+    }
     Env::run_tokio(2, |env| async move {
         // Process 1 of a container ignores SIGTERM unless it handles it.
         let mut terminate = signal(SignalKind::terminate())?;
+        let kube = kube::Client::try_default().await?;
         tokio::select! {
-            result = run(env, command) => result,
-            _ = terminate.recv() => Ok(()),
+            result = run(env.clone(), kube.clone(), &command) => return result,
+            _ = terminate.recv() => {}
         }
+        if let Command::Controller(args) = &command {
+            controller::stop(&env, kube, args).await?;
+        }
+        Ok(())
     })?
 }
 
-async fn run(env: Env, command: Command) -> anyhow::Result<()> {
-    let kube = kube::Client::try_default().await?;
+async fn run(env: Env, kube: kube::Client, command: &Command) -> anyhow::Result<()> {
     match command {
-        Command::Controller(args) => controller::run(env, kube, args).await,
-        Command::Issuer(args) => issuer::run(env, kube, args).await,
-        Command::Cleanup(namespaces) => controller::remove_finalizers(&env, kube, &namespaces).await?,
+        Command::Controller(args) => controller::run(env, kube, args.clone()).await,
+        Command::Issuer(args) => issuer::run(env, kube, args.clone()).await,
+        Command::Cleanup(namespaces) => controller::remove_finalizers(&env, kube, namespaces).await?,
     }
     Ok(())
 }

@@ -106,4 +106,14 @@ rollout statefulset/ringfleet-node
 lookup='import ringfleet as rf
 print(rf.Features("fraud").connect(rf.connect()).get({"at": "2026-01-15T12:00", "card": "c7"})["recent"])'
 eventually prints 2.0 py -c "$lookup"
+
+step "an upgrade that forgets the store is refused"
+refuses "store.changeInRevision" helm upgrade "${release[@]}" --set store.url=
+
+step "the namespaces can be deleted without an uninstall"
+manifest counter '{"type": "counter", "shards": 4}' | k apply -f -
+eventually prints Serving reason counter
+kubectl delete namespace "$namespace" --timeout 5m
+prints Uninstalled in_tenant reason counter
+namespaces=("$tenant")
 step "passed"

@@ -25,7 +25,7 @@ echo "no package" >"$scratch/package.rfpk"
 k create configmap till-broken --from-file "$scratch/package.rfpk"
 
 # Without a wait, the Job starts before the first node.
-release+=(--wait=false --set actorTypes.till.configMap=till-v1)
+release+=(--wait=false --set admissionPolicy=true --set actorTypes.till.configMap=till-v1)
 install_chart
 rollout statefulset/ringfleet-coordinator
 rollout statefulset/ringfleet-node
@@ -79,6 +79,15 @@ prints "$last" pod_id ringfleet-coordinator-2
 eventually prints 3 query .nodes_alive status
 prints 1500 takings
 
+step "the admission policy refuses a restart, unless it is overridden for that generation"
+restart=(k patch statefulset/ringfleet-coordinator --dry-run=server -p '{"spec": {"template": {"metadata": {"annotations": {"round": "0"}}}}}')
+generation=$(k get statefulset/ringfleet-coordinator -o 'jsonpath={.metadata.generation}')
+refuses "ringfleet.io/allow-unready=$generation" k rollout restart statefulset/ringfleet-coordinator
+k annotate statefulset/ringfleet-coordinator "ringfleet.io/allow-unready=$generation"
+"${restart[@]}"
+k annotate --overwrite statefulset/ringfleet-coordinator "ringfleet.io/allow-unready=$((generation - 1))"
+refuses "is not ready" "${restart[@]}"
+
 step "the override lets one upgrade through"
 override=allowUnreadyInRevision=$((revision + 2))
 refuses "--set $override" upgrade --set-string coordinator.podAnnotations.round=1
@@ -93,4 +102,24 @@ upgrade --set-string coordinator.podAnnotations.round=1
 rollout statefulset/ringfleet-coordinator
 [[ $(pod_id ringfleet-coordinator-2) != "$last" ]] || fail "the coordinators were not replaced"
 prints 1750 takings
+
+step "a rollback is refused while a coordinator is down, and does not block the release"
+k set image pod/ringfleet-coordinator-0 "coordinator=$RINGFLEET_PYTHON_IMAGE"
+eventually prints 2 k get statefulset/ringfleet-coordinator -o 'jsonpath={.status.readyReplicas}'
+last=$(pod_id ringfleet-coordinator-2)
+refuses "a pod of ringfleet-coordinator is not ready" rollback "$revision"
+upgrade --set-string coordinator.podAnnotations.round=1,auxiliary.podAnnotations.round=2
+rollout deploy/ringfleet-ctl
+prints "$last" pod_id ringfleet-coordinator-2
+prints 2000 takings
+
+step "a rollback away from a bad image goes through"
+k delete pod ringfleet-coordinator-0
+eventually prints 3 k get statefulset/ringfleet-coordinator -o 'jsonpath={.status.readyReplicas}'
+revision=$(deployed)
+upgrade --set node.image=localhost/no-such-image:1
+eventually prints "1 2" k get statefulset/ringfleet-node -o 'jsonpath={.status.updatedReplicas} {.status.readyReplicas}'
+rollback "$revision"
+eventually prints 3 k get statefulset/ringfleet-node -o 'jsonpath={.status.readyReplicas}'
+prints 2250 takings
 step "passed"

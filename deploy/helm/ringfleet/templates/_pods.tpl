@@ -43,6 +43,14 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
+{{/* (root). Items of the `env` of a container that runs ringfleet-operator. */}}
+{{- define "ringfleet.operatorEnv" -}}
+- {name: RINGFLEET_LOG_FORMAT, value: {{ quote .Values.log.format }}}
+{{- with .Values.log.filter }}
+- {name: RINGFLEET_LOG, value: {{ quote . }}}
+{{- end }}
+{{- end }}
+
 {{/* (root, component). A Deployment of one auxiliary pod that ends inside the pod's `spec`. */}}
 {{- define "ringfleet.deployment" -}}
 apiVersion: apps/v1

@@ -4,6 +4,8 @@
 A StatefulSet replaces its pods from the highest ordinal down, and waits for each. With the policy Parallel it ignores the pods
 below, and no disruption budget holds it back. So an unready pod is safe only if no ready pod has a higher ordinal.
 The override names one revision, because `--reuse-values` would keep a plain switch on for all later upgrades.
+
+Prints the annotation by which the policy of admission.yaml knows that this check has allowed a rollout.
 */}}
 {{- define "ringfleet.guardRollout" -}}
 {{- $root := first . }}{{ $name := print "ringfleet-" (index . 1) }}
@@ -26,5 +28,8 @@ The override names one revision, because `--reuse-values` would keep a plain swi
       {{- fail (printf "%s is not ready, and this upgrade would stop %s too. Nothing has changed. Repair that pod or wait for it, and upgrade again. To upgrade anyway and risk an outage, add --set allowUnreadyInRevision=%d" $down $pod $root.Release.Revision) }}
     {{- end }}
   {{- end }}
+{{- end }}
+{{- if $replacesPods -}}
+ringfleet.io/checked-generation: {{ dig "metadata" "generation" 0 $live | int64 | quote }}
 {{- end }}
 {{- end }}

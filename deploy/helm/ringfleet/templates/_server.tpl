@@ -7,7 +7,8 @@ Besides the role's values it reads: args, graceSeconds, readyDelaySeconds, claim
 {{- $metadata := include "ringfleet.metadata" (initial .) }}
 {{- $selector := dict "matchLabels" (include "ringfleet.selector" (initial .) | fromYaml) }}
 {{- $pod := include "ringfleet.serverPod" . }}
-{{- include "ringfleet.guardRollout" (list $root $role $values.replicas (sha256sum $pod)) -}}
+{{- include "ringfleet.guardChanges" . }}
+{{- $checked := include "ringfleet.guardRollout" (list $root $role $values.replicas (sha256sum $pod)) -}}
 apiVersion: v1
 kind: Service
 metadata: {{- $metadata | nindent 2 }}
@@ -33,6 +34,9 @@ metadata: {{- $metadata | nindent 2 }}
   annotations:
     ringfleet.io/cluster: {{ include "ringfleet.cluster" $root | quote }}
     ringfleet.io/pod-template: {{ sha256sum $pod | quote }}
+    {{- with $checked }}
+    {{ . }}
+    {{- end }}
     {{- if and (eq $role "node") (include "ringfleet.limitsMemory" $root) }}
     ringfleet.io/limit-memory: "true"
     {{- end }}

@@ -41,10 +41,10 @@ rules:
             {{- with .Values.tenants }}
             - --tenants={{ join "," . }}
             {{- end }}
-          {{- with $tls.trustedCa }}
-          env:
+          env: {{- include "ringfleet.operatorEnv" . | nindent 12 }}
+            {{- with $tls.trustedCa }}
             - {name: RINGFLEET_TRUSTED_CA, value: {{ quote . }}}
-          {{- end }}
+            {{- end }}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
       volumes:

@@ -27,6 +27,7 @@ spec:
         - name: cleanup
           {{- include "ringfleet.container" (list . .Values.auxiliary) | nindent 10 }}
           command: [ringfleet-operator, cleanup]
+          env: {{- include "ringfleet.operatorEnv" . | nindent 12 }}
           {{- with .Values.tenants }}
           args: ["--tenants={{ join "," . }}"]
           {{- end }}

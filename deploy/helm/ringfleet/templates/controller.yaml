@@ -3,6 +3,8 @@
 rules:
   - {apiGroups: [ringfleet.io], resources: [actorsets], verbs: [list, watch, patch]}
   - {apiGroups: [ringfleet.io], resources: [actorsets/status], verbs: [patch]}
+  # A stopping controller checks whether its namespace is being deleted.
+  - {apiGroups: [""], resources: [namespaces], resourceNames: [{{ quote .Release.Namespace }}], verbs: [get]}
 ---
 {{ include "ringfleet.deployment" (list . "controller") }}
       serviceAccountName: ringfleet-controller
@@ -16,6 +18,7 @@ rules:
             {{- with .Values.tenants }}
             - --tenants={{ join "," . }}
             {{- end }}
+          env: {{- include "ringfleet.operatorEnv" . | nindent 12 }}
           volumeMounts:
             - {name: tls, mountPath: /etc/ringfleet/tls, readOnly: true}
       volumes: {{- include "ringfleet.tlsVolume" (list . "operator") | nindent 8 }}
