@@ -14,7 +14,7 @@ use kube::{Api, ResourceExt};
 use ringfleet_client::{CallError, Client, ClientConfig};
 use ringfleet_env::Env;
 use ringfleet_link::Identity;
-use ringfleet_proto::control::document::TENANT_DEFAULT;
+use ringfleet_proto::control::document::{API_VERSION, TENANT_DEFAULT};
 use ringfleet_proto::control::{AdminAnswer, AdminVerb, Manifest, RefusalCode, SetInfo};
 use serde_json::json;
 
@@ -84,6 +84,8 @@ async fn reconcile_one(resource: Arc<ActorSet>, context: Arc<Context>) -> kube::
     let status = match (resource.metadata.deletion_timestamp.is_some(), has_finalizer(&resource)) {
         (false, false) => return set_finalizer(api, &resource, true).await,
         (false, true) => reconcile::apply(&*context, &resource, now_ms).await,
+        // Deleting the CRD deletes every ActorSet, which is rarely meant. The sets stay, and new resources adopt them.
+        (true, true) if is_crd_being_deleted(api).await? => return set_finalizer(api, &resource, false).await,
         (true, true) => match reconcile::delete(&*context, &resource, now_ms).await {
             Some(status) => status,
             None => return set_finalizer(api, &resource, false).await,
@@ -115,6 +117,12 @@ pub async fn remove_finalizers(env: &Env, kube: kube::Client, namespaces: &Names
         }
     }
     Ok(())
+}
+
+/// Reading the CRD would need rights beyond the namespace. But discovery, which anyone may read, drops the verb `create` meanwhile.
+async fn is_crd_being_deleted(api: &Api<ActorSet>) -> kube::Result<bool> {
+    let listed = api.clone().into_client().list_api_group_resources(API_VERSION).await?.resources;
+    Ok(!listed.iter().any(|it| it.name == "actorsets" && it.verbs.iter().any(|verb| verb == "create")))
 }
 
 fn has_finalizer(resource: &ActorSet) -> bool {
@@ -172,6 +180,12 @@ impl Cluster for Context {
             Err(CallError::Refused(refusal)) if refusal.code == RefusalCode::UnknownSet => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    async fn group_problems(&self, name: &str) -> Result<Vec<String>, CallError> {
+        let AdminAnswer::Groups(groups) = self.call(AdminVerb::Groups).await? else { return Err(unexpected_answer()) };
+        let own = groups.into_iter().find(|group| group.sets.iter().any(|set| set == name));
+        Ok(own.map(|group| group.problems).unwrap_or_default())
     }
 
     async fn apply(&self, manifest: Manifest) -> Result<u16, CallError> {

@@ -12,6 +12,8 @@ use crate::resource::{ActorSet, Observation, Status};
 pub trait Cluster {
     fn tenant(&self) -> &str;
     async fn describe(&self, name: &str) -> Result<Option<SetInfo>, CallError>;
+    /// What is wrong with the recovery group of a durable set.
+    async fn group_problems(&self, name: &str) -> Result<Vec<String>, CallError>;
     /// Returns the id of the set.
     async fn apply(&self, manifest: Manifest) -> Result<u16, CallError>;
     /// Unless `force`, a durable set takes a final checkpoint first.
@@ -23,17 +25,37 @@ const FORCE_DELETE: &str = "ringfleet.io/force-delete";
 
 /// Creates, adopts or updates the resource's set. A durable set is created only once.
 pub async fn apply(cluster: &impl Cluster, resource: &ActorSet, now_ms: u64) -> Status {
-    let mut status = resource.next_status();
+    let (mut status, mut durability) = (resource.next_status(), Durability::Volatile);
     let applied = match resource.manifest() {
         Err(error) => Observation::new(Some(false), "InvalidSpec", error),
         Ok(manifest) if ![TENANT_DEFAULT, cluster.tenant()].contains(&manifest.spec.tenant.as_str()) => {
             let message = format!("this namespace is the tenant `{}`; leave spec.tenant out", cluster.tenant());
             Observation::new(Some(false), "InvalidSpec", message)
         }
-        Ok(manifest) => synchronize(cluster, manifest, &mut status).await.unwrap_or_else(|error| failure(&error)),
+        Ok(manifest) => {
+            durability = manifest.spec.durability;
+            synchronize(cluster, manifest, &mut status).await.unwrap_or_else(|error| failure(&error))
+        }
     };
-    status.set_conditions(applied, now_ms);
+    let mut ready = status.readiness(&applied);
+    if ready.holds == Some(true) && durability != Durability::Volatile {
+        match cluster.group_problems(&resource.name_any()).await {
+            Ok(problems) => note_group_problems(&mut ready, durability, &problems),
+            Err(error) => ready = failure(&error),
+        }
+    }
+    status.set_both_conditions(applied, ready, now_ms);
     status
+}
+
+/// A `journal` set answers nobody while a node cannot use the store. Without checkpoints, either kind of set serves on.
+fn note_group_problems(ready: &mut Observation, durability: Durability, problems: &[String]) {
+    let of_node = problems.iter().find(|problem| !problem.starts_with("the last checkpoint"));
+    if let Some(problem) = of_node.filter(|_| durability == Durability::Journal) {
+        *ready = Observation::new(Some(false), "GroupProblem", problem);
+    } else if let Some(problem) = problems.first() {
+        ready.message += &format!("; {problem}");
+    }
 }
 
 async fn synchronize(
@@ -133,6 +155,7 @@ mod tests {
         set: RefCell<Option<SetInfo>>,
         writes: Cell<u32>,
         down: Cell<bool>,
+        problems: RefCell<Vec<String>>,
     }
 
     impl Cluster for Fake {
@@ -145,6 +168,10 @@ mod tests {
                 return Err(CallError::Unavailable { message: "no quorum".into() });
             }
             Ok(self.set.borrow().clone())
+        }
+
+        async fn group_problems(&self, _: &str) -> Result<Vec<String>, CallError> {
+            Ok(self.problems.borrow().clone())
         }
 
         async fn apply(&self, manifest: Manifest) -> Result<u16, CallError> {
@@ -203,6 +230,23 @@ mod tests {
         assert_eq!(cluster.writes.get(), 2);
         cluster.down.set(true);
         assert_eq!(cluster.step(&mut resource, 5), "Unknown ClusterUnavailable 5");
+    }
+
+    #[test]
+    fn a_problem_with_the_store_shows_in_a_durable_sets_status_and_makes_a_journal_set_unready() {
+        let (unwritten, unreachable) = ("the last checkpoint failed: no answer", "n1: the store is unavailable");
+        for (durability, problem, expected) in [
+            ("journal", unreachable, "False GroupProblem 1"),
+            ("journal", unwritten, "True Serving 2"),
+            ("snapshot", unreachable, "True Serving 2"),
+        ] {
+            let cluster = Fake { problems: vec![problem.to_owned()].into(), ..Fake::default() };
+            let mut resource = ActorSet::new("a", Spec(json!({"type": "t", "shards": 4, "durability": durability})));
+            cluster.step(&mut resource, 1);
+            cluster.edit(|set| set.in_effect = 4);
+            assert_eq!(cluster.step(&mut resource, 2), expected);
+            assert!(resource.status.unwrap().conditions[1].message.ends_with(problem));
+        }
     }
 
     #[test]

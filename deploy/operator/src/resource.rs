@@ -69,15 +69,24 @@ impl Status {
 
     /// Sets `Applied` and `Ready`, which also requires `Applied`.
     pub fn set_conditions(&mut self, applied: Observation, now_ms: u64) {
+        let ready = self.readiness(&applied);
+        self.set_both_conditions(applied, ready, now_ms);
+    }
+
+    /// `Ready`, as far as the set's shards decide it.
+    pub fn readiness(&self, applied: &Observation) -> Observation {
         let problem = self.placement_problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
         let serving = format!("{} of {} shards accept messages{problem}", self.ready_shards, self.shards);
-        let ready = match applied.holds {
+        match applied.holds {
             Some(true) if self.ready_shards == u32::from(self.shards) => {
                 Observation::new(Some(true), "Serving", serving)
             }
             Some(true) => Observation::new(Some(false), "ShardsPending", serving),
             _ => applied.clone(),
-        };
+        }
+    }
+
+    pub fn set_both_conditions(&mut self, applied: Observation, ready: Observation, now_ms: u64) {
         self.conditions = vec![self.condition("Applied", applied, now_ms), self.condition("Ready", ready, now_ms)];
     }
 

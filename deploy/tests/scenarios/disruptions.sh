@@ -123,7 +123,21 @@ prints "$(seq 48)" read_counters durable
 prints true query '.[0].intact' checkpoint verify
 eventually ctl status --check
 
-step "uninstall"
+step "a journal set is not ready while its store is away"
+manifest ledger '{"type": "counter", "shards": 4, "durability": "journal"}' | k apply -f -
+eventually prints Serving reason ledger
+ctl tell ledger 7 Add '{"amount": 5}'
+# With this image the pod keeps its data, but finds no program to start.
+minio_image=$(k get pod minio -o 'jsonpath={.spec.containers[0].image}')
+k set image pod/minio "minio=$RINGFLEET_PYTHON_IMAGE"
+k wait --for condition=Ready=false --timeout 5m pod/minio
+k exec deploy/ringfleet-ctl -- ringfleet --deadline 2s tell ledger 8 Add '{"amount": 1}' || true
+eventually prints GroupProblem reason ledger
+k set image pod/minio "minio=$minio_image"
+eventually prints Serving reason ledger
+
+step "uninstall, after the controller was turned off"
+helm upgrade "${release[@]}" --set controller.enabled=false | grep "the controller is off"
 helm uninstall test --namespace "$namespace" --wait
 prints Uninstalled reason bank
 k delete actorsets --all --timeout 1m

@@ -45,3 +45,10 @@ labels:
 {{ if $i }},{{ end }}ringfleet-coordinator-{{ $i }}={{ $address }}
 {{- end }}
 {{- end }}
+
+{{/* (root). "true" if the release has or had a controller, whose finalizers may then be on ActorSets. */}}
+{{- define "ringfleet.hadController" -}}
+{{- $coordinators := lookup "apps/v1" "StatefulSet" .Release.Namespace "ringfleet-coordinator" }}
+{{- $isNoted := dig "metadata" "annotations" "ringfleet.io/had-controller" "" $coordinators }}
+{{- if or .Values.controller.enabled $isNoted (lookup "apps/v1" "Deployment" .Release.Namespace "ringfleet-controller") }}true{{ end }}
+{{- end }}

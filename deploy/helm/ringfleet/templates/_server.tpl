@@ -34,6 +34,9 @@ metadata: {{- $metadata | nindent 2 }}
   annotations:
     ringfleet.io/cluster: {{ include "ringfleet.cluster" $root | quote }}
     ringfleet.io/pod-template: {{ sha256sum $pod | quote }}
+    {{- if and (eq $role "coordinator") (include "ringfleet.hadController" $root) }}
+    ringfleet.io/had-controller: "true"
+    {{- end }}
     {{- with $checked }}
     {{ . }}
     {{- end }}

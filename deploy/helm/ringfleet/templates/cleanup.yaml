@@ -1,5 +1,5 @@
 {{- /* Without this hook, ActorSets left after an uninstall could not be deleted, nor could their namespace. */}}
-{{- if .Values.controller.enabled }}
+{{- if include "ringfleet.hadController" . }}
 {{- $hook := dict "helm.sh/hook" "post-delete" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
 {{ include "ringfleet.role" (list . "cleanup" $hook) }}
 rules:
