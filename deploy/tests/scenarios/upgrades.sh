@@ -117,7 +117,8 @@ step "a rollback away from a bad image goes through"
 k delete pod ringfleet-coordinator-0
 eventually prints 3 k get statefulset/ringfleet-coordinator -o 'jsonpath={.status.readyReplicas}'
 revision=$(deployed)
-upgrade --set node.image=localhost/no-such-image:1
+# The type's Job has the nodes' image, so Helm waits for that Job in vain.
+refuses ringfleet-type-till upgrade --timeout 20s --set node.image=localhost/no-such-image:1
 eventually prints "1 2" k get statefulset/ringfleet-node -o 'jsonpath={.status.updatedReplicas} {.status.readyReplicas}'
 rollback "$revision"
 eventually prints 3 k get statefulset/ringfleet-node -o 'jsonpath={.status.readyReplicas}'
