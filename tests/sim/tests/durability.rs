@@ -35,6 +35,14 @@ fn full_seeds_an_uploaded_type_changes_through_moves_and_recoveries() {
 
 #[test]
 #[ignore = "full tier: seeds"]
+fn full_seeds_checkpoints_that_successive_changes_of_a_type_retain_expire_afterwards() {
+    let report = run(&plan("calm-packages", 254_123_165, 10)).expect("no trace is written");
+    assert_eq!(report.violation, None, "again: {}", report.command());
+    assert!(report.ops.contains_key("types put"), "{:?}", report.ops);
+}
+
+#[test]
+#[ignore = "full tier: seeds"]
 fn full_seeds_no_replay_contains_an_ask_that_had_no_room() {
     let reports = [4, 5, 6].map(|seed| run(&plan("journal-full", seed, 30)).expect("no trace is written"));
     reports.iter().for_each(assert_recovers);

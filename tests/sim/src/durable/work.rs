@@ -286,13 +286,18 @@ pub async fn settle(cluster: &Cluster, checks: &Checks) -> Result<(), Violation>
     let (last, _) = store.find(&group().prefix, group().committed).await.map_err(unreadable)?;
     let problems = store.verify(&last).await.problems;
     // It may have expired while it was read.
-    let listed = store.list().await.map_err(unreadable)?;
+    let mut listed = store.list().await.map_err(unreadable)?;
     if !problems.is_empty() && listed.iter().any(|(_, id)| *id == last.id) {
         return Err(format!("C5: checkpoint {} is damaged: {problems:?}", last.id));
     }
     // One more may be in progress, and one wait for its collection.
-    if listed.len() > usize::from(KEEP) + 2 {
-        return Err(format!("C5: retention of {KEEP} checkpoints leaves {listed:?}"));
+    while listed.len() > usize::from(KEEP) + 2 {
+        // Each change of an actor type retains a further checkpoint, until the group takes a periodic one.
+        if !cluster.scenario.has_packages() || env.now() >= deadline {
+            return Err(format!("C5: retention of {KEEP} checkpoints leaves {listed:?}"));
+        }
+        env.sleep(POLL_INTERVAL).await;
+        listed = store.list().await.map_err(unreadable)?;
     }
     Ok(())
 }
