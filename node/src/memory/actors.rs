@@ -36,8 +36,8 @@ pub struct ActorBudget {
     used: Option<BTreeMap<u16, u64>>,
     /// What the shards that a recovery is loading will take on each device.
     pub(crate) claims: BTreeMap<ClaimKey, BTreeMap<u16, u64>>,
-    /// The limit of a device for restores, as each recovery has raised it for which this node is the last resort.
-    stretched: BTreeMap<ClaimKey, u64>,
+    /// The limit of a device for restores, as the claim of each recovery in progress has found it.
+    recovery_limits: BTreeMap<ClaimKey, u64>,
 }
 
 impl ActorBudget {
@@ -76,7 +76,8 @@ impl ActorBudget {
         // The process's size lacks the copies that no checkpoint has made yet, so it can hide the texts.
         let other_bytes = self.resident_bytes.saturating_sub(self.all_used_bytes()).max(self.text_bytes);
         let fitting = (own_bytes / 8 * 7).saturating_sub(other_bytes) / self.places.len() as u64 / step * step;
-        let restore_bytes = self.stretched.values().copied().fold(fitting.max(base.restore_bytes), u64::max);
+        // A recovery's shards have no copies at all, so only its claim knows what else the process holds.
+        let restore_bytes = self.recovery_limits.values().copied().max().unwrap_or(fitting).max(base.restore_bytes);
         Some(ActorMemory { bytes, restore_bytes, ..base })
     }
 
@@ -137,14 +138,14 @@ impl ActorBudget {
         if !shards.is_empty() {
             return Err(Declined { shards, least_bytes });
         }
-        self.stretched.extend(limit.filter(|_| stretches).map(|bytes| (key.clone(), bytes)));
+        self.recovery_limits.extend(limit.map(|bytes| (key.clone(), bytes)));
         self.claims.insert(key, claim);
         Ok(())
     }
 
     pub(crate) fn release(&mut self, key: &ClaimKey) {
         self.claims.remove(key);
-        self.stretched.remove(key);
+        self.recovery_limits.remove(key);
     }
 }
 
@@ -225,6 +226,18 @@ mod tests {
         budget.release(&key);
         assert_eq!(budget.limits(), empty_node().limits());
         assert!(budget.claim(key, needs(128_000, 4096, 0), &last_resort).is_err(), "the copies do not fit");
+    }
+
+    #[test]
+    fn a_replay_may_fill_only_the_room_that_its_claim_has_found() {
+        let limit_mib = |is_last_resort| {
+            let mut budget = holding(empty_node(), 0, 230);
+            let history = RoomHistory { is_last_resort, ..RoomHistory::default() };
+            assert!(budget.claim(ClaimKey::default(), Vec::new(), &history).is_ok());
+            // The replay has started 300 MiB of actors. They count twice, but no checkpoint has copied them yet.
+            holding(budget, 600, 230 + 300).limits().map(|it| it.restore_bytes / MIB)
+        };
+        assert_eq!([limit_mib(false), limit_mib(true)], [682, 960 - 230].map(Some));
     }
 
     #[test]

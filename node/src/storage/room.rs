@@ -97,7 +97,7 @@ impl Claim {
         self.context.common.shared.with(|snapshot| snapshot.actor_budget.claim(self.key(), needs, &self.history))
     }
 
-    /// Keeps the claim until the devices have the shards, and count them themselves. A limit that the claim has stretched stays for
+    /// Keeps the claim until the devices have the shards, and count them themselves. The limit that the claim has found stays for
     /// the replay, so this never returns. The end of the recovery cancels it.
     pub(super) async fn hold(&self) {
         let shared = &self.context.common.shared;
