@@ -13,6 +13,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import ringfleet as rf
 
@@ -140,14 +141,14 @@ def cards(*arguments: object) -> subprocess.CompletedProcess[str]:
     return done
 
 
-def deploy() -> None:
+def deploy(**settings: Any) -> None:
     """The definition of docs/features-tutorial.md, and a set that can fill the queues."""
     features = rf.Features("fraud")
     card = features.stream("payments", time="at", schema={"card": str, "amount": float}).groupby("card")
     features["recent"] = card.rolling("1h").count("amount")
     features["usual"] = card.rolling("30d", closed="left").mean("amount")
     with rf.connect(timeout=PATIENCE_S) as connection:
-        features.deploy(connection)
+        features.deploy(connection, **settings)
         connection.deploy(Flood, shards=6)
 
 
@@ -226,6 +227,26 @@ def check_upgrade(cluster: Cluster) -> None:
     cluster.step("all of them migrate to one other node")
 
 
+def check_long_journal(cluster: Cluster) -> None:
+    """Half of the cards are only in the journal, so the node learns during the replay that they do not fit."""
+    cluster.start(0)
+    cluster.start(1, "--actor-memory-mib=700")
+    cluster.until(lambda status: re.search(r"\b1 alive", status))
+    deploy(recovery={"interval_ms": 3_600_000})
+    assert cards("grow", 0, 70_000).returncode == 0
+    cluster.run("--deadline=2m", "checkpoint", "create")
+    assert cards("grow", 70_000, 60_000).returncode == 0
+    cluster.kill(1)
+    cluster.start(1)
+    # The second time, the node has tried as the last resort.
+    cluster.until(lambda status: missing_mib(status) and Path("1.log").read_text().count("declining them") >= 2)
+    cluster.start(2)
+    cluster.until(lambda status: "recovering" not in status and "2 alive" in status)
+    cluster.run("--deadline=2m", "checkpoint", "create")
+    cards("check", 130_000)
+    cluster.step("after a replay that has filled a node, a checkpoint still has room for its copies")
+
+
 @contextlib.contextmanager
 def scratch_folder() -> Iterator[None]:
     """Works in a new folder, and shows the ends of its logs after a failure."""
@@ -241,6 +262,6 @@ def scratch_folder() -> Iterator[None]:
 
 if __name__ == "__main__":
     path, first_port = str(Path(sys.argv[1]).resolve()), int(sys.argv[2]) if sys.argv[2:] else 21700
-    for scenario in (check_upgrade, check):
+    for scenario in (check_long_journal, check_upgrade, check):
         with scratch_folder(), contextlib.ExitStack() as stack:
             scenario(Cluster(path, first_port, stack))

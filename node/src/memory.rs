@@ -41,7 +41,10 @@ pub(crate) async fn watch(env: Env, shared: Arc<Shared>, own_bytes: u64) {
 }
 
 /// Returns the allocator's free memory to the operating system, and says how much the process still holds.
+///
+/// A process that is short of memory once is likely to stay so. Its allocator therefore keeps little from then on.
 pub(crate) async fn trim(env: &Env, shared: &Shared) -> u64 {
+    ringfleet_gpu::limit_heap_slack();
     env.run_blocking(ringfleet_gpu::trim_heap).await;
     measure(env, shared)
 }

@@ -52,7 +52,7 @@ use ringfleet_device::{config, device, image, pass, sync};
 
 pub use cpu::{CpuDevice, StartError, SteppedDevice};
 #[doc(hidden)]
-pub use memory::trim_heap;
+pub use memory::{limit_heap_slack, trim_heap};
 pub use packages::{COMPILES_PACKAGES, load_package};
 #[doc(hidden)]
 pub use shard::shard_bytes;

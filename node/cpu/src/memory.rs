@@ -84,6 +84,26 @@ pub fn trim_heap() {
     }
 }
 
+/// From now on, the allocator returns large blocks to the operating system as soon as they are freed.
+///
+/// Once glibc has seen large blocks, it keeps up to 64 MiB of them at the end of each thread's heap. [`trim_heap`] does not reach those.
+#[doc(hidden)]
+pub fn limit_heap_slack() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        use std::ffi::c_int;
+        const M_TRIM_THRESHOLD: c_int = -1;
+        const M_MMAP_THRESHOLD: c_int = -3;
+        const LARGE_BYTES: c_int = 4 << 20;
+        // SAFETY: this is glibc's signature. Any value of these two thresholds is valid, and glibc changes them itself while threads allocate.
+        unsafe extern "C" {
+            safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
+        }
+        mallopt(M_TRIM_THRESHOLD, LARGE_BYTES);
+        mallopt(M_MMAP_THRESHOLD, LARGE_BYTES);
+    }
+}
+
 /// A ring in memory of this process.
 #[derive(Clone, Debug)]
 pub(crate) struct HeapRing(Arc<RingBuffer>);

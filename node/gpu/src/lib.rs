@@ -22,4 +22,4 @@ pub mod process {
     pub use ringfleet_process::*;
 }
 #[doc(hidden)]
-pub use ringfleet_cpu::{COMPILES_PACKAGES, load_package, shard_bytes, trim_heap};
+pub use ringfleet_cpu::{COMPILES_PACKAGES, limit_heap_slack, load_package, shard_bytes, trim_heap};
