@@ -211,11 +211,13 @@ def windows(args: argparse.Namespace) -> Figures:
 
 
 def jobs(args: argparse.Namespace) -> Figures:
-    return from_python(args, "bench_jobs.py")
+    yield from from_python(args, "bench_jobs.py", "training")
+    yield from from_python(args, "bench_scale.py", "clock")
+    yield from from_python(args, "bench_jobs.py", "growth", "live", "http")
 
 
 def scale(args: argparse.Namespace) -> Figures:
-    return from_python(args, "bench_scale.py", "released", "capacity", "clock", "threads", "busy", "distinct", "zipf")
+    return from_python(args, "bench_scale.py", "capacity", "threads", "busy", "distinct", "zipf")
 
 
 def tenants(args: argparse.Namespace) -> Figures:

@@ -28,6 +28,7 @@ PAGE = ROOT / "docs/performance.md"
 METHOD = "commit {commit}, on {cores} cores ({processor}); runs of each row: {runs}"
 # A workload has one rate on the page, in the table `cluster`. These rows, by section and prefix, repeat one and show only their ratios.
 RATIO_ONLY = {
+    "scale": ("The Handbook's",),
     "peers": ("",),
     "durability": ("`snapshot`: client tells", "`journal`: client tells"),
     "tenants": ("Client tells", "Actor to actor", "Tells beside"),
@@ -35,6 +36,7 @@ RATIO_ONLY = {
 }
 # Baselines that repeat such a workload, with their units. They show only their names.
 REPEATED_BASELINES = {
+    ("`capacity=200`", "events per CPU second"),
     ("client tells", "rows/s"),
     ("`tell_columns`", "rows/s"),
     ("no tenants", "messages/s"),
@@ -47,16 +49,18 @@ def git(*words: str) -> str:
     return subprocess.check_output(["git", *words], cwd=ROOT, text=True).strip()
 
 
-def install() -> str:
-    """Builds the wheel of a release from this commit, and puts it on the Python path of child processes. Returns its `ringfleet`."""
+def install(wheel: Path | None) -> str:
+    """Puts a release's wheel on the Python path of child processes, and returns its `ringfleet`. Without `wheel`, builds one from this commit."""
     if changed := git("status", "--porcelain", "--", "*.rs", "*.cu", "*.cuh", "*.toml", "*.lock", "ctl/python/python"):
         sys.exit(f"error: figures are those of a commit, but these files differ from it:\n{changed}")
     folder = TARGET / "figures"
     shutil.rmtree(folder, ignore_errors=True)
     os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    subprocess.run([ROOT / "deploy/release/build.sh", folder / "release"], check=True)
+    if wheel is None:
+        subprocess.run([ROOT / "deploy/release/build.sh", folder / "release"], check=True)
+        (wheel,) = folder.glob("release/*.whl")
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]
-    subprocess.run([*pip, "--target", folder, *folder.glob("release/*.whl")], check=True)
+    subprocess.run([*pip, "--target", folder, wheel], check=True)
     os.environ["PYTHONPATH"] = str(folder)
     return str(folder / "bin/ringfleet")
 
@@ -96,8 +100,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--runs", type=compare.positive, default=3, help="runs of each section (default: 3)")
     parser.add_argument("--only", nargs="+", choices=SECTIONS, default=list(SECTIONS), help="measure only these sections now")
+    parser.add_argument("--wheel", type=Path, help="the release's wheel of the checked-out commit, if it is built already")
     options = parser.parse_args()
-    ringfleet, drivers = install(), build_drivers()
+    ringfleet, drivers = install(options.wheel), build_drivers()
     os.environ["RINGFLEET_UNDER_TEST"] = os.environ["RINGFLEET_TEST_BINARY"] = ringfleet
     args = compare.arguments(["--ringfleet", ringfleet, "--events", "1000000"])
     args.bench_kafka, args.bench_packages = drivers["bench-kafka"], drivers["packages"]
