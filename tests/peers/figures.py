@@ -26,7 +26,7 @@ TARGET = ROOT / os.getenv("CARGO_TARGET_DIR", "target")
 RESULTS = Path(__file__).with_suffix(".json")
 PAGE = ROOT / "docs/performance.md"
 METHOD = "commit {commit}, on {cores} cores ({processor}); runs of each row: {runs}"
-# A workload has one rate on the page, in the table `cluster`. These rows, by section and prefix, repeat one and show only their ratios.
+# A workload has one rate on the page, in the table `jobs` or `cluster`. These rows, by section and prefix, repeat one and show only their ratios.
 RATIO_ONLY = {
     "scale": ("The Handbook's",),
     "peers": ("",),
@@ -53,12 +53,13 @@ def install(wheel: Path | None) -> str:
     """Puts a release's wheel on the Python path of child processes, and returns its `ringfleet`. Without `wheel`, builds one from this commit."""
     if changed := git("status", "--porcelain", "--", "*.rs", "*.cu", "*.cuh", "*.toml", "*.lock", "ctl/python/python"):
         sys.exit(f"error: figures are those of a commit, but these files differ from it:\n{changed}")
-    folder = TARGET / "figures"
+    folder, release = TARGET / "figures/installed", TARGET / "figures/release"
     shutil.rmtree(folder, ignore_errors=True)
     os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     if wheel is None:
-        subprocess.run([ROOT / "deploy/release/build.sh", folder / "release"], check=True)
-        (wheel,) = folder.glob("release/*.whl")
+        shutil.rmtree(release, ignore_errors=True)
+        subprocess.run([ROOT / "deploy/release/build.sh", release], check=True)
+        (wheel,) = release.glob("*.whl")
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]
     subprocess.run([*pip, "--target", folder, wheel], check=True)
     os.environ["PYTHONPATH"] = str(folder)
