@@ -68,7 +68,7 @@ test("a message from the form reaches its actor and topic, as text and with all 
   await look(page, "set");
 });
 
-test("a connector shows with its state and its lag", async ({ page }) => {
+test("a connector shows with its state and its lag, and the cluster is unhealthy while it retries", async ({ page }) => {
   const document = (kind: string, name: string, spec: object): string =>
     JSON.stringify({ apiVersion: "ringfleet.io/v1alpha1", kind, metadata: { name }, spec });
   site.write("topic.yaml", document("Topic", "test.notebook", {}));
@@ -79,15 +79,18 @@ test("a connector shows with its state and its lag", async ({ page }) => {
   await expect(card(page, "Connectors")).toContainText("No connector has reported");
   site.run("tell", "notes", "1", "Memo", JSON.stringify({ id: 1, text: "", urgent: true, weight: 1, wide: 1, tags: [] }));
   site.run("checkpoint", "create");
-  site.start("connector", "run", "-f", "sink.yaml");
+  const pager = site.start("connector", "run", "-f", "sink.yaml");
   await expect(page.getByRole("row", { name: /pager/ }).getByRole("cell")).toHaveText(["pager", "retrying", "1", "0", "0", /webhook/]);
   await expect(card(page, "Connectors")).toContainText("pager: posting offset 0 to the webhook");
   const prompt = { topic: "test.notebook", delivery: "at_least_once", start: "latest", to: { webhook: { url: `${url}nowhere` } } };
   site.write("prompt.yaml", document("Connector", "prompt", { sink: prompt }));
-  site.start("connector", "run", "-f", "prompt.yaml");
+  const live = site.start("connector", "run", "-f", "prompt.yaml");
   const cells = page.getByRole("row", { name: /prompt/ }).getByRole("cell");
   await expect(cells).toHaveText(["prompt", "running", "0", "0", "0", /webhook/, "live", "0", "0", "0"]);
   await look(page, "connectors");
+  await expect(page.getByRole("status")).toContainText("Unhealthy: connector pager is in the state retrying");
+  await site.stop(pager, live);
+  await expect(page.getByRole("banner").getByText("healthy", { exact: true })).toBeVisible();
 });
 
 test("a source's routes and event time fit beside a live sink", async ({ page }) => {

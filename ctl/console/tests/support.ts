@@ -30,9 +30,11 @@ export class Site {
     return execFileSync(BINARY, words, { ...this.options, encoding: "utf8", stdio: "pipe" });
   }
 
-  /** Starts a command that runs until the servers are stopped. */
-  start(...words: string[]): void {
-    this.children.push(spawn(BINARY, words, { ...this.options, stdio: "ignore" }));
+  /** Starts a command that runs until it is given to `stop`, or until the servers are stopped. */
+  start(...words: string[]): ChildProcess {
+    const child = spawn(BINARY, words, { ...this.options, stdio: "ignore" });
+    this.children.push(child);
+    return child;
   }
 
   /** Starts a server, and gives the address that it says to open. */
@@ -43,8 +45,13 @@ export class Site {
     throw new Error(`${words.join(" ")} has ended`);
   }
 
+  /** Interrupts each process that still runs, and expects it to end in order. */
+  async stop(...children: ChildProcess[]): Promise<void> {
+    for (const child of children) if (child.kill("SIGINT")) expect(await once(child, "exit")).toEqual([0, null]);
+  }
+
   async stopServers(): Promise<void> {
-    for (const child of this.children.splice(0)) if (child.kill("SIGINT")) expect(await once(child, "exit")).toEqual([0, null]);
+    await this.stop(...this.children.splice(0));
   }
 
   async close(): Promise<void> {
