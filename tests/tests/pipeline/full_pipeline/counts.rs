@@ -44,7 +44,9 @@ fn rows_that_fail_or_are_late_are_dropped_and_after_a_minute_the_cluster_is_unhe
         }
         let line =
             "rows of connector in: 201 read = 100 handled + 0 loaded earlier + 1 diverted (1 unreadable) + 100 dropped";
-        rig.cluster.until("the report", async || Ok(rig.ctl("connector status --check")?.contains(line))).await?;
+        // The check fails while the coordinators' last report still says that the connector is starting.
+        let is_reported = async || Ok(rig.ctl("connector status --check").is_ok_and(|text| text.contains(line)));
+        rig.cluster.until("the report", is_reported).await?;
         rig.ctl("status --check")?;
 
         env.sleep(Duration::from_secs(45)).await;
