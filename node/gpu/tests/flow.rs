@@ -171,7 +171,8 @@ fn no_worker_sheds_because_of_a_hold() {
 #[test]
 fn overload_ends_every_jam_and_only_leaves_gaps_that_are_counted() {
     let mut shed = 0;
-    for seed in ringfleet_seed::seeds(12) {
+    // With the last seed, a spark is refused.
+    for seed in ringfleet_seed::seeds(12).chain([332_521_516]) {
         let mut dice = Dice(seed);
         let config = CpuDeviceConfig { spill_slots: 80, ..tiny(2) };
         let mut rig = Rig::without_budget(&config, &peers());
@@ -184,8 +185,12 @@ fn overload_ends_every_jam_and_only_leaves_gaps_that_are_counted() {
         assert_eq!(total.dead_total(), total.dead[DeadReason::Overloaded as usize], "seed {seed}");
         assert!(total.spilled > 0 && total.overload_rounds > 0, "seed {seed}: {total:?}");
         shed += total.dead_total();
+        // A spark that waits long behind a jam is refused, which closes its shard's gate to the reports.
+        for (set, index) in [PEERS_NEAR, PEERS_FAR].into_iter().flat_map(|set| (0..8).map(move |index| (set, index))) {
+            rig.run(&[Envelope::gate_marker(ShardId::new(set, ShardIndex(index)))]);
+        }
         let sums = reports(&mut rig);
-        assert_eq!(sums.sent + 6, sums.received + rig.device.total().dead_total(), "seed {seed}");
+        assert_eq!(sums.sent + 6 - total.refused, sums.received + rig.device.total().dead_total(), "seed {seed}");
         assert!(sums.gaps <= rig.device.total().dead_total());
     }
     assert!(shed > 0);

@@ -222,7 +222,8 @@ fn migrations_amid_backlogs_keep_order_through_aborts_refusals_and_losses() {
 
 #[test]
 fn a_journal_amid_backlogs_takes_effect_once_through_cuts_moves_and_a_crash() {
-    for seed in seeds(2) {
+    // With the last seed, the recovery releases a shard while its worker is still skipping the shard's messages.
+    for seed in seeds(2).chain([332_521_512]) {
         let mut net = Net::with_slow_shard(seed, 0).with_group(&[FAST.0, SLOW.0], Durability::Journal);
         net.deny_shadows(30);
         net.all_devices().for_each(|device| device.refuse_percent = 1);

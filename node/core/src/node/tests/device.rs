@@ -92,6 +92,8 @@ struct Worker {
     /// The time until which the worker is in a slow handler.
     busy_until_ns: u64,
     skip_until: u64,
+    /// The end of the last skip that the worker has begun. The agent has taken back all ingress before this position.
+    taken_back_until: u64,
 }
 
 /// The fault that a damaged device applies to its 100th ingress envelope.
@@ -528,6 +530,7 @@ impl Device {
         let is_inside = |input: &VecDeque<Envelope>| input.front().is_some_and(Envelope::is_continuation);
         if worker.taken < worker.skip_until && !is_inside(&worker.ingress) {
             self.egress.push_back(Envelope::skipped(WorkerIndex(at as u16), worker.taken));
+            worker.taken_back_until = worker.skip_until;
             while (worker.taken < worker.skip_until) && worker.ingress.pop_front().is_some() {
                 (worker.taken, worker.done, self.skipped) = (worker.taken + 1, worker.done + 1, self.skipped + 1);
                 if !is_inside(&worker.ingress) && rng.percent(5) {
@@ -615,7 +618,9 @@ impl Device {
             }
             Control::Release { shard, epoch } => {
                 let of = |envelope: &Envelope| envelope.as_gate_marker().or_else(|| self.shard_of(envelope.to()));
-                let left = self.workers[at].ingress.iter().any(|envelope| of(envelope) == Some(shard));
+                let worker = &self.workers[at];
+                let taken_back = worker.taken_back_until.saturating_sub(worker.taken) as usize;
+                let left = worker.ingress.iter().skip(taken_back).any(|envelope| of(envelope) == Some(shard));
                 assert!(!left, "C8: {shard} is released with ingress waiting");
                 self.workers[at].shards.remove(&shard.pack());
                 self.workers[at].gates.remove(&shard.pack());

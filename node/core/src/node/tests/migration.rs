@@ -206,7 +206,7 @@ fn a_node_that_dies_during_migrations_leaves_every_shard_running() {
     for seed in seeds(4) {
         let mut net = Net::with_migrations(seed, Faults::NONE);
         net.churn(1_000, 0);
-        net.kill(1);
+        net.kill_and_await_lease(1);
         net.churn(1_000, 0);
         net.assert_settles(seed);
     }

@@ -448,9 +448,30 @@ impl Net {
         self.spread_view();
     }
 
-    /// A node dies; its shards begin empty elsewhere.
-    pub fn kill(&mut self, node: usize) {
+    /// A node dies, and nobody is told.
+    fn stop(&mut self, node: usize) {
         self.nodes[node].alive = false;
+        for wire in &mut self.wires {
+            if wire.ends.contains(&End::Node(node)) {
+                wire.cut = true;
+                for end in 0..2 {
+                    wire.notice_ns[end] = self.now_ns + 20 * NS_PER_MS;
+                }
+            }
+        }
+    }
+
+    /// As [`Self::kill`], with a pause that stands for the coordinator's wait for the lease. In that time the other nodes handle what
+    /// they have accepted from the dead node, so the successors of its volatile shards cannot overtake those messages (C3).
+    pub fn kill_and_await_lease(&mut self, node: usize) {
+        self.stop(node);
+        (0..50 * NS_PER_MS / STEP_NS).for_each(|_| self.step());
+        self.kill(node);
+    }
+
+    /// A node dies; its shards begin empty elsewhere at once.
+    pub fn kill(&mut self, node: usize) {
+        self.stop(node);
         self.view.index += 1;
         let dead = self.nodes[node].incarnation;
         self.view.members.retain(|member| member.incarnation != dead);
@@ -468,14 +489,6 @@ impl Net {
             view.since_index = self.view.index;
         }
         self.spread_view();
-        for wire in &mut self.wires {
-            if wire.ends.contains(&End::Node(node)) {
-                wire.cut = true;
-                for end in 0..2 {
-                    wire.notice_ns[end] = self.now_ns + 20 * NS_PER_MS;
-                }
-            }
-        }
     }
 
     /// A device is lost; its agent notices at once, and has all that it published. Everybody else hears of it from the coordinator.

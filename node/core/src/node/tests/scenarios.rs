@@ -222,7 +222,7 @@ fn order_holds_and_losses_are_reported_when_a_node_is_lost() {
     for seed in seeds(10) {
         let mut net = Net::new(seed, Shape::SMALL, Faults { cut_once_in: 400, ..Faults::NONE });
         load(&mut net, 1_000, 40);
-        net.kill(1);
+        net.kill_and_await_lease(1);
         load(&mut net, 1_500, 40);
         net.settle();
         assert!(net.lost() > 0, "seed {seed}: something was on its way to the dead node");

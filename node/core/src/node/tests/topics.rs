@@ -187,7 +187,7 @@ fn long_messages_are_taken_back_and_reported_lost_whole() {
     for seed in seeds(2) {
         let mut net = Net::with_long_messages(seed, Faults { give_up_percent: 50, move_once_in: 300, ..ROUGH });
         load(&mut net, 1_000, 30);
-        net.kill(1);
+        net.kill_and_await_lease(1);
         load(&mut net, 500, 30);
         net.settle();
         assert!(net.lost() > 0 && net.clients.iter().any(|client| client.taken_back > 0), "seed {seed}");
@@ -221,11 +221,12 @@ fn a_subscription_that_begins_during_migrations_has_no_holes() {
 
 #[test]
 fn a_subscriber_gets_a_gap_for_a_lost_node_and_reads_a_new_node_from_its_first_message() {
-    for seed in seeds(2) {
+    // With the last seed, a receiver still has messages of the lost node in its queue.
+    for seed in seeds(2).chain([332_521_512]) {
         let mut net = Net::subscribed(seed, Faults::NONE, false);
         let before = net.view.clone();
         net.churn(400, 0);
-        net.kill(2);
+        net.kill_and_await_lease(2);
         let (received, _) = net.read_all();
         let gaps = std::mem::take(&mut net.reader().gaps);
         assert_eq!(described(&gaps), [(GapReason::NodeLost, None, "n3")], "seed {seed}");
