@@ -111,10 +111,8 @@ fn nothing_of_a_deleted_set_topic_or_tenant_reaches_the_next_of_its_name() {
             let is_answered = async || {
                 let (code, said) = bob.ctl(explain).await?;
                 let is_early = ["is revoked", "not heard of the new tenant"].iter().any(|words| said.contains(words));
-                ensure!(
-                    if is_early { code == 4 } else { code == 3 && said.contains("no set `sales`") },
-                    "{code}: {said}"
-                );
+                // A command that is refused once, and then gets through, reports both the answer and the refusal.
+                ensure!(code == 3 && said.contains("no set `sales`") || code == 4 && is_early, "{code}: {said}");
                 Ok(!is_early)
             };
             cluster.until("the node to know the new tenant", is_answered).await?;
