@@ -21,7 +21,7 @@ python_lint() {
 
 # Types, lints and formatting of the console, and that its checked-in bundle is what the source gives.
 console_lint() {
-    has npm || packages nodejs npm
+    conda_program node nodejs=26
     npm --prefix ctl/console ci --ignore-scripts --no-audit --no-fund
     npm --prefix ctl/console run check
 }

@@ -10,12 +10,12 @@ lacks() {
     case "$1" in
     workflows) has actionlint || has micromamba || echo "actionlint or micromamba" ;;
     emulator | migration) [[ "$(uname -m)" == x86_64 ]] || echo "x86-64, for the GPU emulator" ;;
-    specs) has_or_installs java || echo "Java" ;;
-    python) { runs python3.10 && runs python3.14 && runs python3.15 && has initdb; } || has micromamba || echo "Python 3.10, 3.14, 3.15 and PostgreSQL, or micromamba" ;;
+    specs) has java || has micromamba || echo "Java 25, or micromamba" ;;
+    python) { runs python3.10 && runs python3.15 && has initdb; } || has micromamba || echo "Python 3.10, 3.15 and PostgreSQL, or micromamba" ;;
     durability) has minio || has micromamba || echo "minio or micromamba" ;;
     fuzz | package | release) can_build_kafka || has_or_installs libssl-dev || echo "make, pkg-config and the headers of OpenSSL and zlib" ;;
-    pipeline) { lacks package && lacks durability && { has_or_installs java mvn || echo "Java 17 and Maven"; }; } | paste -sd ';' ;;
-    console) has npm && { has chromium || { grep -qx ID=debian /etc/os-release && has_or_installs chromium; }; } || echo "npm and Chromium" ;;
+    pipeline) { lacks package && lacks durability && { { has java && has mvn; } || has micromamba || echo "Java 25 and Maven, or micromamba"; }; } | paste -sd ';' ;;
+    console) { has npm || has micromamba; } && { has chromium || { grep -qx ID=debian /etc/os-release && has_or_installs chromium; }; } || echo "npm and Chromium" ;;
     faults) ((EUID == 0)) && has_or_installs nft tc || echo "root, nft and tc" ;;
     upgrade) git cat-file -e d847c48 2>/dev/null || echo "the git history" ;;
     deploy) { has helm || has micromamba; } && has_or_installs promtool jq systemd-analyze || echo "helm, promtool, jq and systemd-analyze" ;;
@@ -101,7 +101,7 @@ full_reseeded() {
 }
 
 full_specs() {
-    command -v java >/dev/null || packages openjdk-17-jre-headless
+    conda_program java openjdk=25
     timeout 1200 bash specs/check.sh
     ignored specs 1 workspace
 }
@@ -166,7 +166,6 @@ full_python() {
     wheel_tools
     programs
     conda_program python3.10 python=3.10
-    conda_program python3.14 python=3.14
     conda_program python3.15 python=3.15
     # PostgreSQL refuses to run as root. The test then runs it as `nobody`, who may not reach the target folder.
     if ((EUID == 0)); then
@@ -174,7 +173,7 @@ full_python() {
     else
         conda_program initdb postgresql
     fi
-    RINGFLEET_TEST_PYTHONS='python3.10 python3.14 python3.15' RINGFLEET_TEST_OLDEST_PYTHON=python3.10 RINGFLEET_TEST_NEWEST_PYTHON=python3.14 \
+    RINGFLEET_TEST_PYTHONS='python3.10 python3.15' RINGFLEET_TEST_OLDEST_PYTHON=python3.10 RINGFLEET_TEST_NEWEST_PYTHON=python3.15 \
         RINGFLEET_TEST_KAFKA_JARS='' ctl/python/tests/run.sh "$target/debug/ringfleet-under-test"
 }
 

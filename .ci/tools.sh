@@ -96,7 +96,7 @@ python_tools() {
     local folder="$target/python"
     python3 -c 'import ensurepip' 2>/dev/null || packages python3-venv
     [[ -x "$folder/bin/pip" ]] || python3 -m venv "$folder"
-    "$folder/bin/pip" install --quiet --disable-pip-version-check --no-compile ruff==0.17.8 mypy==2.5.0 numpy==2.1.3 matplotlib==3.11.2 \
+    "$folder/bin/pip" install --quiet --disable-pip-version-check --no-compile ruff==0.17.9 mypy==2.5.0 numpy==2.6.0 matplotlib==3.11.2 \
         -r deploy/requirements.txt
     export PATH="$folder/bin:$PATH"
 }
@@ -130,14 +130,14 @@ conda_program() {
 # Apache Kafka and Apicurio's registry from Maven Central, and Confluent's Python client on the PATH.
 kafka() {
     export RINGFLEET_TEST_KAFKA_JARS="$target/kafka-jars"
-    { has java && has mvn; } || packages openjdk-17-jre-headless maven
+    conda_program java openjdk=25
+    conda_program mvn maven
     rm -rf "$RINGFLEET_TEST_KAFKA_JARS"
     mvn --quiet --batch-mode --file tests/kafka/pom.xml dependency:copy-dependencies -DoutputDirectory="$RINGFLEET_TEST_KAFKA_JARS"
     local registry="$RINGFLEET_TEST_KAFKA_JARS/apicurio"
     mvn --quiet --batch-mode --file tests/kafka/pom.xml dependency:copy -DoutputDirectory="$registry" \
-        -Dartifact=io.apicurio:apicurio-registry-app:2.3.1.Final:tar.gz:all
+        -Dartifact=io.apicurio:apicurio-registry-app:3.3.3:tar.gz:all
     tar -xzf "$registry"/*.tar.gz -C "$registry"
-    mv "$registry"/*-runner.jar "$registry/registry.jar"
     python3 -m venv "$target/kafka-python"
     "$target/kafka-python/bin/pip" install --quiet --disable-pip-version-check --no-compile -r tests/kafka/requirements.txt
     export PATH="$target/kafka-python/bin:$PATH"

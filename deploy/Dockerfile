@@ -8,8 +8,8 @@
 
 # BASE needs /bin/sh, zlib and a glibc at least as new as that of RUST, and for NVSHMEM libstdc++.
 ARG BASE=docker.io/library/debian:bookworm-slim
-ARG RUST=docker.io/library/rust:1.95-bookworm
-ARG PYTHON=docker.io/library/python:3.13-slim-bookworm
+ARG RUST=docker.io/library/rust:1.100-bookworm
+ARG PYTHON=docker.io/library/python:3.15-slim-bookworm
 # The image that supplies /etc/ssl/certs/ca-certificates.crt.
 ARG ROOTS=${RUST}
 # The stage that supplies /out/bin: source, app or prebuilt. Its name with -wheel supplies the Python package.

@@ -46,6 +46,18 @@ jobs:
           # The upgrade test builds a released commit.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v4
+        with:
+          node-version-file: ctl/console/package.json
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: "25"
+      # The runner's default compiler does not know C23.
+      - run: sudo ln -sf /usr/bin/gcc-14 /usr/local/bin/cc && sudo ln -sf /usr/bin/g++-14 /usr/local/bin/c++
       - run: rustup update stable
       # The binaries of the old releases.
       - if: matrix.part == 'upgrade'

@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.12"
+          python-version-file: .python-version
       - run: pip install -r docs/site/requirements.txt
       - run: docs/site/build.py "$RUNNER_TEMP/site" --revision "$GITHUB_SHA"
       - uses: actions/upload-pages-artifact@v3

@@ -2,7 +2,7 @@
 #
 #   docker build -f deploy/release/Dockerfile --output dist .
 
-ARG RUST=docker.io/library/rust:1.95-slim-bookworm
+ARG RUST=docker.io/library/rust:1.100-slim-bookworm
 
 FROM ${RUST} AS build
 RUN apt-get update \

@@ -183,7 +183,7 @@ fn raft_config(cluster: &str, timing: Timing) -> Result<Arc<Config>, GroupError>
         max_payload_entries: 64,
         api_channel_size: Some(1024),
         notification_channel_size: Some(4096),
-        backoff: "50ms 100ms 200ms ...500ms".to_owned(),
+        backoff: Some("50ms 100ms 200ms ...500ms".to_owned()),
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         ..Config::default()
@@ -389,16 +389,18 @@ impl Group {
                 self.heard_ns.store(self.env.monotonic_ns(), Ordering::Relaxed);
                 let committed = request.leader_commit;
                 let response = self.raft.append_entries(request).await.map_err(|e| e.to_string())?;
-                if let Some(committed) = committed.filter(|_| response.is_success()) {
+                if let Some(committed) = committed.filter(|_| response.is_ok()) {
                     self.hear_commit(committed.index);
                 }
-                Ok(RaftReply::Append(response))
+                Ok(RaftReply::Append(response.into()))
             }
             RaftRequest::Vote(request) => {
                 self.asked_for_vote_ns.store(self.env.monotonic_ns(), Ordering::Relaxed);
+                let request = request.for_voter(self.metrics.borrow_watched().vote);
                 self.raft.vote(request).await.map(RaftReply::Vote).map_err(|e| e.to_string())
             }
             RaftRequest::PreVote(request) => {
+                let request = request.for_voter(self.metrics.borrow_watched().vote);
                 self.raft.pre_vote(request).await.map(RaftReply::Vote).map_err(|e| e.to_string())
             }
             RaftRequest::TransferLeader(request) => {
@@ -619,8 +621,7 @@ async fn follow(raft: Raft<Types, Machine>, transport: Arc<dyn Transport>, annou
 
 /// Whether these are the metrics that were sent with the news.
 fn agree(metrics: &RaftMetrics<Types>, news: &RaftServerMetrics<Types>) -> bool {
-    let RaftServerMetrics { id: _, vote, state, current_leader, membership_config, committed_membership_config: _ } =
-        news;
+    let RaftServerMetrics { vote, state, current_leader, membership_config, .. } = news;
     (&metrics.vote, &metrics.state, &metrics.current_leader) == (vote, state, current_leader)
         && metrics.membership_config == *membership_config
 }

@@ -28,6 +28,7 @@ mod stored;
 mod succession;
 mod types;
 mod upgrade;
+mod wire;
 
 pub use group::{COMMAND_BYTES_MAX, Group, GroupError, GroupStatus, Leadership, ProposeError, ReadError, Standing};
 pub use log::LogView;

@@ -8,6 +8,7 @@
 use super::progress::Acknowledged;
 use super::rpc::{Letter, RaftReply, RaftRequest, SnapshotPiece, decode, encode};
 use super::types::{Snapshot, Types, Vote};
+use super::wire::Appended;
 use crate::config::Peer;
 use crate::store::REPLACE;
 use crate::transport::Transport;
@@ -15,8 +16,8 @@ use bytes::Bytes;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
 use ringfleet_abi::mutants::{Mutant, is_on};
@@ -128,9 +129,8 @@ impl RaftNetworkV2<Types> for Network {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let (vote, previous) = (request.vote, request.prev_log_id.map(|id| id.index));
-        let last = request.entries.last().map(|entry| entry.log_id.index).or(previous);
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let (vote, previous, last) = (request.vote, request.prev_log_id, request.last_log_id());
         // Read before sending: another call may raise it while this one is rightly rejected.
         let acknowledged = self.acknowledged.get(self.id, &vote);
         // A heartbeat times out just before openraft would cancel it, so that the transport notices a dead connection.
@@ -143,13 +143,13 @@ impl RaftNetworkV2<Types> for Network {
             return other_reply();
         };
         match (&response, previous, last) {
-            (AppendEntriesResponse::Success, _, Some(last)) => self.acknowledged.raise(self.id, &vote, last),
-            (AppendEntriesResponse::Conflict, Some(index), _) if previous <= acknowledged => {
-                return Err(self.rolled_back(index).await);
+            (Appended::Success, _, Some(last)) => self.acknowledged.raise(self.id, &vote, last.index),
+            (Appended::Conflict, Some(previous), _) if Some(previous.index) <= acknowledged => {
+                return Err(self.rolled_back(previous.index).await);
             }
             _ => {}
         }
-        Ok(response)
+        response.for_leader(previous, last).map_or_else(other_reply, Ok)
     }
 
     async fn vote(
@@ -159,7 +159,7 @@ impl RaftNetworkV2<Types> for Network {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let asked = request.vote;
         let _under_way = self.votes.read().await;
-        match self.ask(RaftRequest::Vote(request), option.hard_ttl()).await {
+        match self.ask(RaftRequest::Vote(request.into()), option.hard_ttl()).await {
             Err(_) if is_on(Mutant::QuorumMinusOne) => Ok(VoteResponse::new(asked, None, true)),
             Err(error) => Err(error),
             Ok(RaftReply::Vote(response)) => Ok(response),
@@ -174,7 +174,7 @@ impl RaftNetworkV2<Types> for Network {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let asked = request.vote;
         drop(self.votes.write().await);
-        match self.ask(RaftRequest::PreVote(request), option.soft_ttl()).await {
+        match self.ask(RaftRequest::PreVote(request.into()), option.soft_ttl()).await {
             Err(_) if is_on(Mutant::QuorumMinusOne) => Ok(VoteResponse::new(asked, None, true)),
             Err(error) => Err(error),
             Ok(RaftReply::Vote(response)) => Ok(response),

@@ -5,10 +5,10 @@
 //! ```
 
 use super::types::{LogId, SnapshotMeta, Types, Vote};
+use super::wire::{Appended, Candidacy};
 use crate::config::Peer;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteResponse,
 };
 use ringfleet_coordinator_core::Rules;
 use serde::de::DeserializeOwned;
@@ -26,9 +26,9 @@ pub enum RaftRequest {
     /// Records, or a heartbeat.
     Append(AppendEntriesRequest<Types>),
     /// A vote.
-    Vote(VoteRequest<Types>),
+    Vote(Candidacy),
     /// Whether a vote would be given.
-    PreVote(VoteRequest<Types>),
+    PreVote(Candidacy),
     /// A piece of a snapshot.
     Snapshot(SnapshotPiece),
     /// Stand for election at once.
@@ -103,7 +103,7 @@ impl SnapshotPiece {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum RaftReply {
     /// To an append.
-    Append(AppendEntriesResponse<Types>),
+    Append(Appended),
     /// To a vote or pre-vote.
     Vote(VoteResponse<Types>),
     /// To a piece that does not complete the snapshot.
@@ -159,7 +159,8 @@ pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, String> {
     bytes.extend_from_slice(&MAGIC);
     bytes.extend_from_slice(&VERSION.to_le_bytes());
     bytes.extend_from_slice(&(Rules::NEWEST as u16).to_le_bytes());
-    postcard::to_extend(message, bytes).map_err(|e| e.to_string())
+    postcard::to_extend(message, &mut bytes).map_err(|e| e.to_string())?;
+    Ok(bytes)
 }
 
 /// The message in `bytes`. Never panics, whatever they are.

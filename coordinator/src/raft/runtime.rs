@@ -61,6 +61,16 @@ impl openraft::Instant for RaftInstant {
     fn now() -> Self {
         Self(with_env(Env::now))
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        let ns = self.0.as_ns().checked_add(duration.as_nanos().try_into().ok()?)?;
+        Some(Self(Instant::from_ns(ns)))
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        let ns = self.0.as_ns().checked_sub(duration.as_nanos().try_into().ok()?)?;
+        Some(Self(Instant::from_ns(ns)))
+    }
 }
 
 impl Add<Duration> for RaftInstant {

@@ -29,7 +29,7 @@ pub trait OnDisk: Sized {
 
 /// The checksummed record of a value.
 pub fn pack<T: OnDisk>(value: &T) -> io::Result<Vec<u8>> {
-    let payload = postcard::to_stdvec(&value.to_disk()).map_err(io::Error::other)?;
+    let payload = postcard::to_vec(&value.to_disk()).map_err(io::Error::other)?;
     Ok(seal_compatible(&payload, value.is_compatible()))
 }
 

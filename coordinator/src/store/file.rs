@@ -309,7 +309,7 @@ impl Store {
                             log.insert(index, record.as_slice())?;
                         }
                     }
-                    LogChange::Remove(first, last) => log.retain_in::<u64, _>(first..=last, |_, _| false)?,
+                    LogChange::Remove(first, last) => log.retain_in(first..=last, |_, _| false)?,
                 }
             }
         }

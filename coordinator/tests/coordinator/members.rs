@@ -105,7 +105,7 @@ fn a_coordinator_that_lost_its_data_takes_part_in_nothing_until_it_is_added_anew
         let new_id = cluster.nodes[&name].group().id();
         assert_ne!(new_id, old_id, "lost data, lost number");
         // Whatever the group asks of the one that it knew is not answered by the one that is there.
-        let pre_vote = RaftRequest::PreVote(VoteRequest::new(Vote::new(1 << 40, old_id), None));
+        let pre_vote = RaftRequest::PreVote(VoteRequest::new(Vote::new(1 << 40, old_id), None).into());
         for (to, request) in [(old_id, RaftRequest::Ping), (1, RaftRequest::Ping), (0, pre_vote)] {
             let letter = encode(&Letter { to, request }).unwrap();
             let reply = cluster.nodes[&name].group().handle(&letter).await;

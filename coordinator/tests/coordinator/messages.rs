@@ -62,7 +62,7 @@ fn whatever_is_read_can_be_written_and_read_again() {
         assert_eq!(encode(&read).expect("again"), written);
     }
     let vote = Vote::new(3, 1);
-    let ask = Letter { to: 9, request: RaftRequest::Vote(VoteRequest::new(vote, None)) };
+    let ask = Letter { to: 9, request: RaftRequest::Vote(VoteRequest::new(vote, None).into()) };
     let reply =
         RaftReply::Pong(Introduction { name: "c1".into(), members: vec![(1, "c1".into())], ..Introduction::default() });
     let letters = [append(), ask].map(|letter| encode(&letter).expect("plain data"));

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use nom::IResult;
 use nom::branch::alt;
 use nom::bytes::complete::{escaped_transform, is_not, tag};
 use nom::character::complete::{char, space0};
 use nom::combinator::{opt, value};
 use nom::multi::many0;
 use nom::sequence::{delimited, pair, separated_pair};
+use nom::{IResult, Parser};
 use serde::Serialize;
 
 /// How long the pages of a cluster must say the same to be taken for its state: what each shows may be a turn of a resting agent old.
@@ -65,7 +65,8 @@ impl Metrics {
 
 // The prometheus-parse crate is not used because it splits label values at commas and equals signs.
 fn sample(line: &str) -> Option<Sample> {
-    let (rest, (name, labels)) = pair(is_not("{ \t"), opt(delimited(char('{'), many0(label), char('}'))))(line).ok()?;
+    let (rest, (name, labels)) =
+        pair(is_not("{ \t"), opt(delimited(char('{'), many0(label), char('}')))).parse(line).ok()?;
     let value = rest.split_whitespace().next()?.parse().ok()?;
     Some(Sample { name: name.to_owned(), labels: labels.unwrap_or_default(), value })
 }
@@ -75,7 +76,7 @@ fn label(input: &str) -> IResult<&str, (String, String)> {
     let escape = alt((tag("\\"), tag("\""), value("\n", char('n'))));
     let quoted = delimited(char('"'), opt(escaped_transform(is_not("\\\""), '\\', escape)), char('"'));
     let assignment = separated_pair(is_not("=} "), delimited(space0, char('='), space0), quoted);
-    let (rest, (name, text)) = delimited(space0, assignment, pair(space0, opt(char(','))))(input)?;
+    let (rest, (name, text)) = delimited(space0, assignment, pair(space0, opt(char(',')))).parse(input)?;
     Ok((rest, (name.to_owned(), text.unwrap_or_default())))
 }
 

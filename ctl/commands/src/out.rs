@@ -56,7 +56,7 @@ impl Table {
 
     fn aligned(&self) -> comfy_table::Table {
         let mut table = comfy_table::Table::new();
-        table.load_preset(presets::NOTHING).set_header(&self.headings);
+        table.load_style(presets::NOTHING).set_header(&self.headings);
         table.add_rows(self.rows.iter().map(|row| row.iter().map(|cell| escape_controls(cell))));
         for (at, column) in table.column_iter_mut().enumerate() {
             column.set_padding((0, 2));

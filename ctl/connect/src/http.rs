@@ -23,6 +23,7 @@ pub(crate) fn read(path: &Path) -> Outcome<Vec<u8>> {
 /// `ca` replaces the system's roots.
 pub(crate) fn client(ca: Option<&Path>, timeout: Duration) -> Outcome<ClientBuilder> {
     // Fails only if the program has installed a provider already.
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     // A redirect would turn a POST into a GET, whose success would lose its body.
     let builder = Client::builder()

@@ -232,6 +232,7 @@ fn parse_tokens(path: &str, bytes: &[u8]) -> CtlResult<HashMap<Vec<u8>, Known>> 
 }
 
 fn tls_config(chain: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> Result<ServerConfig, Box<dyn std::error::Error>> {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = match client_ca {
         None => WebPkiClientVerifier::no_client_auth(),

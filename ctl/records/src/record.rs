@@ -80,7 +80,7 @@ pub(crate) fn parse_object(text: &str) -> Result<Map<String, Value>, Error> {
 mod tests {
     use rand::rngs::SmallRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use ringfleet_control::{FieldReport, Scalar};
 
     use super::*;

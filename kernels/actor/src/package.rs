@@ -84,7 +84,6 @@ pub fn build(ty: &'static TypeDescriptor) -> Result<Vec<u8>, PackageError> {
 }
 
 /// Writes `NAME.rfpk` for each type, and prints the paths. The folder is the program's argument, or else the current one.
-#[must_use]
 #[allow(clippy::print_stdout, clippy::print_stderr, reason = "it is a program")]
 pub fn main(types: &[&'static TypeDescriptor]) -> ExitCode {
     let folder = std::env::args_os().nth(1).map(PathBuf::from).unwrap_or_default();

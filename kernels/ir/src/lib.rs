@@ -151,7 +151,7 @@ pub fn build(source: Source<'_>) -> Result<Program, Error> {
 #[must_use]
 pub fn tree_bytes(tree: &raw::Program) -> Vec<u8> {
     // A tree is made of numbers, texts and lists: there is nothing that cannot be written.
-    postcard::to_stdvec(tree).unwrap_or_default()
+    postcard::to_vec(tree).unwrap_or_default()
 }
 
 /// Whether the tree in these bytes has [`raw::Program::is_wide`] set.

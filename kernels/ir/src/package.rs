@@ -75,7 +75,7 @@ impl Package {
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         // It is made of numbers, texts and lists: there is nothing that cannot be written.
-        [MAGIC, &FORMAT.to_le_bytes()[..], &postcard::to_stdvec(self).unwrap_or_default()].concat()
+        [MAGIC, &FORMAT.to_le_bytes()[..], &postcard::to_vec(self).unwrap_or_default()].concat()
     }
 
     /// Reads and [checks](Self::check) bytes from anywhere.

@@ -690,7 +690,7 @@ impl Program {
     #[cfg(feature = "compiler")]
     pub fn to_bytes(&self) -> Vec<u8> {
         // A program is made of numbers, texts and lists: there is nothing that cannot be written.
-        postcard::to_stdvec(self).unwrap_or_default()
+        postcard::to_vec(self).unwrap_or_default()
     }
 
     /// The program in these bytes, verified: its bytes may come from anywhere.

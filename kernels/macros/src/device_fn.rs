@@ -22,7 +22,7 @@ pub fn device_fn(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
         return Err(Error::new_spanned(attr, "`#[device_fn]` takes no arguments"));
     }
     let text_hash = text::hash(item.clone());
-    let ItemFn { attrs, vis, sig, block } = match syn::parse2(item.clone()) {
+    let ItemFn { attrs, vis, modifiers, sig, block } = match syn::parse2(item.clone()) {
         Ok(item) => item,
         Err(_) => {
             let first: TokenStream = item.into_iter().take(2).collect();
@@ -35,7 +35,7 @@ pub fn device_fn(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
             "`#[device_fn]` applies to a free function; the functions of an `impl` with `#[handlers]` need no attribute",
         ));
     }
-    let item = ImplItemFn { attrs, vis, defaultness: None, sig, block: *block };
+    let item = ImplItemFn { attrs, vis, modifiers, sig, block: *block };
     let mut own = Own { first: None };
     own.visit_block(&item.block);
     if let Some(path) = own.first {

@@ -41,7 +41,7 @@ pub fn handlers(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
 }
 
 fn actor_ident(item: &ItemImpl) -> Result<Ident> {
-    if let Some((_, path, _)) = &item.trait_ {
+    if let Some((path, _)) = &item.trait_ {
         return Err(Error::new_spanned(
             path,
             "handlers must be in an inherent `impl` of the actor, not a trait `impl`",
@@ -113,11 +113,11 @@ fn is_handler(function: &ImplItemFn) -> bool {
 }
 
 fn receiver(function: &ImplItemFn) -> Receiver {
-    match function.sig.receiver() {
+    match function.sig.receiver().map(|receiver| &receiver.kind) {
         None => Receiver::None,
-        Some(receiver) if receiver.reference.is_none() => Receiver::Value,
-        Some(receiver) if receiver.mutability.is_some() => Receiver::Mut,
-        Some(_) => Receiver::Shared,
+        Some(syn::ReceiverKind::Reference(_, _, Some(_))) => Receiver::Mut,
+        Some(syn::ReceiverKind::Reference(_, _, None)) => Receiver::Shared,
+        Some(_) => Receiver::Value,
     }
 }
 
@@ -204,7 +204,7 @@ fn check_qualifiers(function: &ImplItemFn, is_free: bool) -> Result<()> {
     }
     let (one, many) =
         if is_free { ("a function for devices", "functions for devices") } else { ("a handler", "helpers") };
-    if let Some(token) = &sig.unsafety {
+    if let syn::Safety::Unsafe(token) = &sig.safety {
         return refuse(token.span(), &format!("`unsafe` is not allowed in {one}"));
     }
     if let Some(token) = &sig.constness {

@@ -407,9 +407,13 @@ impl Lowering<'_> {
     fn matching(&mut self, matching: &syn::ExprMatch) -> Result<ExprKind> {
         let value = Box::new(self.compared(&matching.expr)?);
         let read = |lowering: &mut Self, arm: &syn::Arm| {
-            lowering.bind(&arm.pat)?;
-            let guard = arm.guard.as_ref().map(|(_, guard)| lowering.expr(guard)).transpose()?;
-            Ok(Arm { pat: arm.pat.clone(), guard, body: lowering.expr(&arm.body)? })
+            let (pat, guard) = match &arm.pat {
+                syn::Pat::Guard(guarded) => (&*guarded.pat, Some(&guarded.guard)),
+                pat => (pat, None),
+            };
+            lowering.bind(pat)?;
+            let guard = guard.map(|guard| lowering.expr(guard)).transpose()?;
+            Ok(Arm { pat: pat.clone(), guard, body: lowering.expr(&arm.body)? })
         };
         let arms =
             matching.arms.iter().map(|arm| self.scoped(|lowering| read(lowering, arm))).collect::<Result<_>>()?;

@@ -567,7 +567,7 @@ pub fn free_call(krate: &TokenStream, path: &impl quote::ToTokens, args: &[Token
 /// `Type::at` or `Type::in_set` of actors: a type that is none may have functions of these names, too.
 pub fn actor_function(krate: &TokenStream, function: &syn::Path) -> TokenStream {
     let mut ty = function.clone();
-    let name = ty.segments.pop().map(|name| name.into_value());
+    let name = ty.segments.pop();
     ty.segments.pop_punct();
     match ty.segments.last() {
         Some(last) if last.ident == "ActorRef" => {

@@ -115,7 +115,7 @@ pub fn summary(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
         IntoFreeFunction { settings: definition.settings, inner: &inner }.visit_impl_item_fn_mut(&mut item);
         let ImplItemFn { attrs, vis, sig, block, .. } = item;
         let (method, function, output) = (&sig.ident, function_name(&sig.ident), &sig.output);
-        let mutability = sig.receiver().and_then(|receiver| receiver.mutability);
+        let mutability = sig.receiver().and_then(reference_mutability);
         let params = sig.inputs.iter().filter_map(|it| if let FnArg::Typed(param) = it { Some(param) } else { None });
         let params = Vec::from_iter(params);
         functions.push(quote! {
@@ -181,6 +181,11 @@ pub fn summary(attr: TokenStream, item: TokenStream) -> Result<TokenStream> {
     })
 }
 
+/// The `mut` of `&mut self`.
+fn reference_mutability(receiver: &syn::Receiver) -> Option<syn::Token![mut]> {
+    if let syn::ReceiverKind::Reference(_, _, mutability) = receiver.kind { mutability } else { None }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -190,7 +195,12 @@ mod tests {
     fn every_public_method_is_listed_and_has_no_other_meaning() {
         let all = Kind::ALL.into_iter().flat_map(|kind| methods(&kind.definition()).unwrap());
         for ImplItemFn { sig, .. } in all.filter(|it| it.vis != Visibility::Inherited) {
-            assert_eq!(changes(&sig.ident), sig.receiver().map(|it| it.mutability.is_some()), "{}", sig.ident);
+            assert_eq!(
+                changes(&sig.ident),
+                sig.receiver().map(|it| reference_mutability(it).is_some()),
+                "{}",
+                sig.ident
+            );
             assert!(matches!(lookup(&sig.ident.to_string()), Method::Refused(_)), "{}", sig.ident);
         }
     }

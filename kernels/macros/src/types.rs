@@ -63,7 +63,7 @@ pub fn check(ty: &Type, place: Place) -> Result<()> {
         Type::Path(path) => check_path(ty, path, &refuse),
         Type::Slice(_) => refuse("it has no fixed size; use an array"),
         Type::ImplTrait(_) | Type::TraitObject(_) => refuse("trait objects are not supported; use a concrete type"),
-        Type::BareFn(_) => refuse("function pointers are not supported; call a helper by its name"),
+        Type::FnPtr(_) => refuse("function pointers are not supported; call a helper by its name"),
         _ => refuse("use numbers, `bool`, arrays, tuples and plain structs"),
     }
 }

@@ -5,7 +5,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 
 /// A source of random bytes.
 pub trait Random: Send + Sync + Debug {
@@ -25,7 +25,7 @@ impl SeededRandom {
 
     /// Seeded by the operating system, for real processes.
     pub fn from_os() -> Self {
-        Self(Mutex::new(StdRng::from_os_rng()))
+        Self(Mutex::new(rand::make_rng()))
     }
 }
 
@@ -44,6 +44,15 @@ mod tests {
         let mut bytes = [0; 16];
         random.fill(&mut bytes);
         bytes
+    }
+
+    /// Users' tests may have recorded what a seed gives.
+    #[test]
+    fn a_seed_gives_the_bytes_that_it_gave_in_the_releases() {
+        let (random, mut odd) = (SeededRandom::new(7), [0; 3]);
+        random.fill(&mut odd);
+        assert_eq!(odd, [190, 251, 168]);
+        assert_eq!(sixteen(&random), [233, 224, 194, 7, 134, 95, 126, 36, 232, 52, 157, 78, 205, 188, 139, 15]);
     }
 
     #[test]

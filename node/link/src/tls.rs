@@ -150,6 +150,7 @@ impl fmt::Display for Expect {
 }
 
 /// The cryptography of this crate; the process default is left alone.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     // A process may have installed another one: a simulator, whose keys must come from its seed.
     CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(ring::default_provider()))

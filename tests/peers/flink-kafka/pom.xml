@@ -7,7 +7,8 @@
   <version>0</version>
   <packaging>pom</packaging>
   <properties>
-    <flink>2.2.0</flink>
+    <!-- The latest series that has a Kafka connector. -->
+    <flink>2.2.1</flink>
   </properties>
   <dependencies>
     <dependency><groupId>org.apache.flink</groupId><artifactId>flink-clients</artifactId><version>${flink}</version></dependency>

@@ -186,7 +186,6 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Option<Args>, String> {
 }
 
 /// The command's `main`. Prints a line a run; ends with 1 if a run found something, with 2 if the command line is wrong.
-#[must_use]
 pub fn main() -> ExitCode {
     if std::env::args().nth(1).is_some_and(|word| word == "model") {
         return crate::model::cli::main(std::env::args().skip(2));

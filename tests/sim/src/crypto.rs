@@ -21,6 +21,7 @@ thread_local! {
 pub fn seed(seed: u64) {
     static ONCE: std::sync::Once = std::sync::Once::new();
     ONCE.call_once(|| {
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let provider =
             CryptoProvider { kx_groups: vec![&SmallField], secure_random: &Seeded, ..ring::default_provider() };
         // Somebody else's would make runs differ; the determinism tests would say so.

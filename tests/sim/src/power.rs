@@ -82,7 +82,6 @@ fn row(entry: &Entry, found: &mut Found) -> String {
 
 /// Searches for every mutant of this build, or for the plan's, until each is found `finds` times; prints a table. Ends with 1 if one
 /// was not found.
-#[must_use]
 pub fn measure(plan: &Plan, finds: u64, jobs: u64) -> ExitCode {
     let wanted = |entry: &&Entry| entry.mutant.is_built() && plan.mutant.is_none_or(|mutant| mutant == entry.mutant);
     let entries: Vec<&Entry> = MUTANTS.iter().filter(wanted).collect();

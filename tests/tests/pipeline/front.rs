@@ -19,6 +19,7 @@ const AUTHENTICATION_FAILED: u8 = 58;
 /// Writes `kafka-ca.crt`, `kafka.crt` and `kafka.key` for the client, and returns the address to use in place of `broker`.
 pub fn start(broker: SocketAddr, folder: &Path, user: &str, password: &str) -> Result<SocketAddr> {
     let (authority, own) = crate::tls::write(folder)?;
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let (provider, mut roots) = (Arc::new(rustls::crypto::ring::default_provider()), RootCertStore::empty());
     roots.add(CertificateDer::from_pem_slice(authority.as_bytes())?)?;
     let tls = ServerConfig::builder_with_provider(provider.clone())

@@ -85,6 +85,9 @@ pub(super) fn read(
             Ok(Event::Eof) if parser.open.is_empty() => return Ok(parser.finish(reading)),
             Ok(Event::Eof) => Err("it ends before `</log>`".to_owned()),
             Ok(_) => Ok(()),
+            Err(quick_xml::Error::Encoding(_)) => {
+                Err("the text is not UTF-8; pass --encoding, such as windows-1252".into())
+            }
             Err(error) => Err(excerpt_of(&error)),
         };
         parsed.map_err(|cause| format!("line {line}: {cause}"))?;
@@ -101,29 +104,24 @@ fn attribute(tag: &BytesStart<'_>, name: &str) -> Result<String, String> {
     let Some(found) = tag.try_get_attribute(name).map_err(|error| excerpt_of(&error))? else {
         return Ok(String::new());
     };
-    match found.normalized_value(XmlVersion::Implicit1_0) {
-        Ok(value) => Ok(value.trim().to_owned()),
-        Err(quick_xml::Error::Encoding(_)) => {
-            Err("the text is not UTF-8; pass --encoding, such as windows-1252".into())
-        }
-        Err(error) => Err(excerpt_of(&error)),
-    }
+    let value = found.normalized_value(XmlVersion::Implicit1_0).map_err(|error| excerpt_of(&error))?;
+    Ok(value.trim().to_owned())
 }
 
 impl Parser<'_> {
     fn start(&mut self, tag: &BytesStart<'_>) -> Result<(), String> {
         let element = match (self.open.last(), tag.local_name().as_ref()) {
-            (None, b"log") => Element::Log,
+            (None, "log") => Element::Log,
             (None, root) => {
-                let root = excerpt(&String::from_utf8_lossy(root));
+                let root = excerpt(root);
                 return Err(format!("it is XML, but not XES: the root is `{root}` instead of `log`"));
             }
-            (Some(Element::Log), b"trace") => {
+            (Some(Element::Log), "trace") => {
                 (self.trace, self.latest) = ((None, self.log.events.len()), None);
                 Element::Trace
             }
-            (Some(Element::Log), b"event") => return Err("an event outside a trace has no case".to_owned()),
-            (Some(Element::Trace), b"event") => Element::Event,
+            (Some(Element::Log), "event") => return Err("an event outside a trace has no case".to_owned()),
+            (Some(Element::Trace), "event") => Element::Event,
             (Some(parent @ (Element::Trace | Element::Event)), _) => {
                 match (parent, attribute(tag, "key")?.as_str()) {
                     (Element::Trace, "concept:name") => self.trace.0 = Some(attribute(tag, "value")?),

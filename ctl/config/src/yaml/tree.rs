@@ -136,21 +136,24 @@ impl<'a, E: Iterator<Item = ParseResult<'a>>> Reader<E> {
             let (event, span) = event.map_err(|error| (error.marker().line(), error.info()))?;
             let line = span.start.line();
             let too_large = || (line, "nested too deeply, or aliases expand too much".to_owned());
-            let is_map = matches!(event, Event::MappingStart(..));
+            let is_map = matches!(event, Event::MappingStart { .. });
             let (value, anchor, tag, size, depth) = match event {
-                Event::SequenceEnd | Event::MappingEnd => break,
-                Event::Alias(id) => {
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => break,
+                Event::Alias { anchor_id: id, .. } => {
                     let node = self.anchors.get(&id).ok_or_else(|| (line, "unknown anchor".to_owned()))?;
                     let left = self.budget.checked_sub(node.size).filter(|_| level + node.depth <= DEPTH_MAX);
                     self.budget = left.ok_or_else(too_large)?;
                     return Ok(Some(node.clone()));
                 }
-                Event::Scalar(text, style, anchor, tag) => {
-                    let (size, plain) = (text.len() + 1, style == ScalarStyle::Plain);
+                Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
+                    let (size, plain) = (text.len() + 1, matches!(style, ScalarStyle::Plain { .. }));
                     (Value::Scalar { text: text.into_owned(), plain }, anchor, tag, size, 0)
                 }
-                Event::SequenceStart(..) | Event::MappingStart(..) if level == DEPTH_MAX => return Err(too_large()),
-                Event::SequenceStart(_, anchor, tag) | Event::MappingStart(_, anchor, tag) => {
+                Event::SequenceStart { .. } | Event::MappingStart { .. } if level == DEPTH_MAX => {
+                    return Err(too_large());
+                }
+                Event::SequenceStart { anchor_id: anchor, tag, .. }
+                | Event::MappingStart { anchor_id: anchor, tag, .. } => {
                     let items =
                         std::iter::from_fn(|| self.node(level + 1).transpose()).collect::<Result<Vec<_>, _>>()?;
                     let size = 1 + items.iter().map(|item| item.size).sum::<usize>();

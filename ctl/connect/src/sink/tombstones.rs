@@ -15,7 +15,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(10);
 /// Keeps the warning in the status up to date, and logs each new one.
 pub(super) async fn watch(context: &Context<'_>, spec: &Sink) -> Infallible {
     if spec.tombstones.is_empty() {
-        return std::future::pending().await;
+        match std::future::pending::<Infallible>().await {}
     }
     let mut shown = None;
     loop {

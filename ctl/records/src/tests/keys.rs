@@ -133,7 +133,7 @@ fn in_a_set_with_text_keys_every_text_is_itself_and_an_integer_is_its_digits() {
 #[test]
 fn any_text_key_and_any_unnamed_one_is_written_and_read_back_as_the_same_actor() {
     use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use ringfleet_control::KeyType;
 
     let parts =

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::batch::Item;

@@ -88,7 +88,7 @@ impl<'a> Walk<'a> {
 
     fn add(&mut self, value: &impl Serialize) {
         // It is made of numbers, texts and lists: there is nothing that cannot be written.
-        self.hash = fnv1a64_from(self.hash, &postcard::to_stdvec(value).unwrap_or_default());
+        self.hash = fnv1a64_from(self.hash, &postcard::to_vec(value).unwrap_or_default());
     }
 
     fn former(&self, name: &'a str) -> &'a str {

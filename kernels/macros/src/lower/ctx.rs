@@ -113,7 +113,7 @@ fn set(syntax: &Syntax) -> Result<Expr> {
         && call.args.iter().all(|arg| matches!(arg, Syntax::Lit(ExprLit { lit: Lit::Str(_), .. })))
     {
         let (mut actor, args, krate) = (function.path.clone(), &call.args, actor_crate());
-        let name = actor.segments.pop().map(|last| last.into_value().ident);
+        let name = actor.segments.pop().map(|last| last.ident);
         actor.segments.pop_punct();
         if let Some(name) = name.filter(|name| !actor.segments.is_empty() && (name == "all" || name == "all_in")) {
             return expr(ExprKind::Set(quote_spanned!(span=> <#actor as #krate::AnyActor>::#name(#args))), span);

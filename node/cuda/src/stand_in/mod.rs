@@ -11,7 +11,7 @@ pub(crate) fn library(name: &str, text: &str) -> PathBuf {
     let (source, library) = (folder.join(format!("{name}.c")), folder.join(format!("lib{name}.so")));
     std::fs::write(&source, text).expect("the source");
     let built = Command::new("cc")
-        .args(["-std=gnu11", "-Wall", "-Werror", "-shared", "-fPIC", "-o"])
+        .args(["-std=gnu23", "-Wall", "-Werror", "-shared", "-fPIC", "-o"])
         .arg(&library)
         .arg(&source)
         .output()

@@ -8,7 +8,7 @@ exec 9>build.lock
 flock 9
 [[ ! -e built ]] || exit 0
 
-compile=(c++ -std=gnu++17 -Wall -Wextra -Werror -fPIC)
+compile=(c++ -std=gnu++23 -Wall -Wextra -Werror -fPIC)
 "${compile[@]}" -O2 -c -o scheduler.o scheduler.cpp
 "${compile[@]}" -O0 -shared -pthread -o libcuda.so library.cpp
 # NVSHMEM shares the driver's state. NVRTC is looked up by name among the mapped files, so it is a copy.

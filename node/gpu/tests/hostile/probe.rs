@@ -17,7 +17,7 @@ fn folder() -> &'static PathBuf {
         }
         let built = Command::new("c++")
             .current_dir(&folder)
-            .args(["-std=gnu++17", "-Wall", "-Wextra", "-Werror", "-pthread", "-o", "probe", "probe.cpp"])
+            .args(["-std=gnu++23", "-Wall", "-Wextra", "-Werror", "-pthread", "-o", "probe", "probe.cpp"])
             .args(["-L..", "-lcuda"])
             .output()
             .expect("this test needs a C++ compiler");

@@ -94,6 +94,7 @@ pub async fn hostile(identity: &Identity, alpn: Alpn, addr: SocketAddr) -> (quin
     identity.save(&OsDisk, folder.path()).unwrap();
     let chain = CertificateDer::from_pem_file(folder.path().join(file::CERTIFICATE)).unwrap();
     let key = PrivateKeyDer::from_pem_file(folder.path().join(file::KEY)).unwrap();
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let mut tls = rustls::ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
@@ -142,6 +143,7 @@ impl ServerCertVerifier for Anybody {
         Ok(HandshakeSignatureValid::assertion())
     }
 
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         ring::default_provider().signature_verification_algorithms.supported_schemes()
     }

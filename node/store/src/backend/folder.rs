@@ -146,7 +146,7 @@ impl Backend for Folder {
         Box::pin(async move {
             let now_ns = env.monotonic_ns();
             let postpone = |due_ns| (due_ns <= now_ns).then(|| now_ns + unfinished::AGE.as_nanos() as u64);
-            if self.next_search_ns.fetch_update(Relaxed, Relaxed, postpone).is_err() {
+            if self.next_search_ns.try_update(Relaxed, Relaxed, postpone).is_err() {
                 return Ok(());
             }
             let cutoff = UNIX_EPOCH + Duration::from_millis(env.wall_ms()).saturating_sub(unfinished::AGE);

@@ -176,6 +176,7 @@ pub(crate) fn connect(
     settings.check(bucket)?;
     let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
     // Fails only if the program has installed a provider already.
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     Ok(Arc::new(Objects {
         store: Box::new(PrefixStore::new(settings.build(bucket)?, prefix)),

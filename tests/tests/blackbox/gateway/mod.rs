@@ -35,6 +35,7 @@ pub fn http_client(
     roots: rustls::RootCertStore,
     identity: Option<(rustls::pki_types::CertificateDer<'static>, rustls::pki_types::PrivateKeyDer<'static>)>,
 ) -> Result<Client> {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let provider = rustls::crypto::ring::default_provider().into();
     let tls = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let tls = tls.with_root_certificates(roots);

@@ -113,9 +113,10 @@ impl Pipeline {
 
     fn produce(&self, ledger: &Ledger, piece: usize, pieces: usize) -> Result<()> {
         let count = ledger.transactions.len();
-        for at in count * piece / pieces..count * (piece + 1) / pieces {
-            let account = ledger.transactions[at].account();
-            let Posted { time_ms, to, cents, seq, kind } = ledger.transactions[at].posted(at as u32 + 1);
+        let (from, to) = (count * piece / pieces, count * (piece + 1) / pieces);
+        for (at, transaction) in (from..).zip(&ledger.transactions[from..to]) {
+            let account = transaction.account();
+            let Posted { time_ms, to, cents, seq, kind } = transaction.posted(at as u32 + 1);
             let value = json!({"time_ms": time_ms, "to": to, "cents": cents, "seq": seq, "kind": kind}).to_string();
             self.broker.send(&self.input, account as i32 % PARTITIONS, &account.to_string(), Some(value.as_bytes()))?;
         }

@@ -170,6 +170,7 @@ fn parquet_on_s3_resumes_after_its_last_file() {
             rig.connect_with(&manifest, &variables)?.caught_up("out", count).await?;
         }
         std::fs::create_dir(rig.path("copy"))?;
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let store = object_store::aws::AmazonS3Builder::new().with_bucket_name("state");
         let store = variables.iter().try_fold(store, |store, (name, value)| {

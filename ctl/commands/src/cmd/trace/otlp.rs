@@ -168,6 +168,7 @@ impl Collector {
             CtlError::usage(format!("reading {HEADERS_VARIABLE}"), "expected NAME=VALUE, separated by commas")
         })?;
         // Fails only if the program has installed a provider already.
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         // A redirect would take the headers elsewhere.
         let builder = Client::builder().redirect(Policy::none()).default_headers(headers).timeout(REQUEST_TIMEOUT);

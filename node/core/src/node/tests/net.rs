@@ -454,9 +454,7 @@ impl Net {
         for wire in &mut self.wires {
             if wire.ends.contains(&End::Node(node)) {
                 wire.cut = true;
-                for end in 0..2 {
-                    wire.notice_ns[end] = self.now_ns + 20 * NS_PER_MS;
-                }
+                wire.notice_ns.fill(self.now_ns + 20 * NS_PER_MS);
             }
         }
     }
