@@ -12,7 +12,7 @@ Json = Any
 # An item's identity across crates: its kind, and the path of its definition.
 Key = tuple[str, tuple[str, ...]]
 
-FORMAT_VERSION = 57
+FORMAT_VERSION = 61
 RELEASED = ("ringfleet", "ringfleet_actor", "ringfleet_client", "ringfleet_env", "ringfleet_sdk", "ringfleet_web")
 # Its macros are only named, so its JSON is not needed.
 MACROS = "ringfleet_macros"

@@ -473,7 +473,7 @@ impl Group {
         }
     }
 
-    /// The names of the voters: one list, or two while members change. A quorum is a majority of each.
+    /// The names of the voters: one list, or two in a joint configuration. A quorum is a majority of each.
     #[must_use]
     pub fn voters(&self) -> Vec<Vec<String>> {
         let metrics = self.metrics.borrow_watched();
@@ -574,8 +574,8 @@ impl Group {
     }
 }
 
-/// Translates openraft's metrics into [`Leadership`]. Only votes, roles and members wake it: what is replicated and acknowledged, which is
-/// in the metrics, too, changes with every message. A vote that is still being written says nothing yet.
+/// Translates openraft's metrics into [`Leadership`]. It wakes for votes, roles and members, and on a follower for each message of the
+/// leader. Subscribers wake only if the leadership has changed. A vote that is still being written says nothing yet.
 async fn follow(raft: Raft<Types, Machine>, transport: Arc<dyn Transport>, announce: watch::Sender<Leadership>) {
     let (mut metrics, mut news) = (raft.metrics(), raft.server_metrics());
     let mut members: Vec<Peer> = Vec::new();

@@ -1,11 +1,12 @@
 //! Who belongs to the group, and changing that (C1).
 //!
 //! ```text
-//!   add:     it answers, with an empty folder --> learner --has the log--> joint consensus --> voter
-//!   remove:  joint consensus --> gone; a leader that is to go hands over first, and its heir does it
+//!   add:     it answers, with an empty folder --> learner --has the log--> voter
+//!   remove:  voter --> gone; a leader that is to go hands over first, and its heir does it
 //! ```
 //! A change is refused when the coordinators that answer now would be no quorum afterwards. A change that was interrupted half-way is
-//! taken up by asking for it again; a joint configuration is left by whoever leads ([`Group::tend_members`]).
+//! taken up by asking for it again; a change of one voter needs no joint configuration, but a leader of version 0.2.0 makes one, and
+//! whoever leads next leaves it ([`Group::tend_members`]).
 //!
 //! **Every coordinator of the cluster, by its certificate, may send messages of the group (C11)**, not only members that this one knows. One
 //! that was away learns the members from the leader, who may have been added meanwhile; if it refused that leader it would be lost to
@@ -426,6 +427,9 @@ fn changing(error: RaftError<Types, ClientWriteError<Types>>) -> ChangeError {
         RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))) => {
             ChangeError::Unavailable("another change of coordinators is under way".to_owned())
         }
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(
+            _,
+        ))) => ChangeError::Unavailable("the leader is new, and has not committed a record yet".to_owned()),
         RaftError::APIError(ClientWriteError::ChangeMembershipError(e)) => ChangeError::Refused(e.to_string()),
         // Discarded by a new leader, or the group stopped: it may still come into effect.
         _ => ChangeError::Unknown,

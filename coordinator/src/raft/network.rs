@@ -133,7 +133,7 @@ impl RaftNetworkV2<Types> for Network {
         let (vote, previous, last) = (request.vote, request.prev_log_id, request.last_log_id());
         // Read before sending: another call may raise it while this one is rightly rejected.
         let acknowledged = self.acknowledged.get(self.id, &vote);
-        // A heartbeat times out just before openraft would cancel it, so that the transport notices a dead connection.
+        // openraft does not cancel a call at its deadline, so only this limit ends one on a dead connection.
         let limit = if request.entries.is_empty() {
             option.hard_ttl() * 19 / 20
         } else {

@@ -105,7 +105,7 @@ fn main() {
     let contestants: [(&str, u64, Run); 3] = [
         ("ringfleet cpu device", 200, ringfleet_hop::run),
         ("kameo 0.22.2", 20, kameo_hop::run),
-        ("ractor 0.16.5", 20, ractor_hop::run),
+        ("ractor 0.16.7", 20, ractor_hop::run),
     ];
     for (name, hops, run) in contestants {
         let outcome = run(actors, hops, threads);

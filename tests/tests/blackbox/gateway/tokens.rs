@@ -49,7 +49,8 @@ fn an_oidc_token_needs_the_right_key_issuer_audience_time_and_claim() {
     run(async |env| -> Result<()> {
         let cluster = TestCluster::start(&env, BINARY, smallest).await?;
         cluster.apply("counter", Keys::Hashed, 1).await?;
-        let (folder, key, stranger) = (cluster.local.folder(), KeyPair::generate()?, KeyPair::generate()?);
+        let generate = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+        let (folder, key, stranger) = (cluster.local.folder(), generate()?, generate()?);
         let write_keys = |keys: Value| fs::write(folder.join("keys.json"), json!({ "keys": keys }).to_string());
         fs::write(folder.join("oidc.yaml"), SETTINGS)?;
         write_keys(json!([{ "kty": "oct", "k": "AAAA" }]))?;
