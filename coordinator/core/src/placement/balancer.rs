@@ -26,6 +26,8 @@ const PHASE_TIMEOUT_NS: u64 = 60 * SECOND_NS;
 const TIMEOUT_NS_PER_BYTE: u64 = 60;
 /// How long a device that failed to take a set is avoided.
 const RETRY_NS: u64 = 30 * SECOND_NS;
+/// How long such a device is avoided while shards of that set have no owner (C10).
+const RETRY_PENDING_NS: u64 = SECOND_NS / 2;
 
 /// When each of some conditions was first seen.
 #[derive(Debug)]
@@ -51,6 +53,7 @@ pub struct Balancer {
     phases: Timers<(u64, MigrationPhase)>,
     image_bytes: BTreeMap<u64, u64>,
     failures: Timers<u64>,
+    blocking_failures: Timers<u64>,
     holds: HoldTimers,
     capacity: Timers<u64>,
     measurements: Measurements,
@@ -94,7 +97,9 @@ impl Balancer {
         }
         let failures =
             planning.members.alive().flat_map(|member| &member.placement.failures).map(|failure| failure.index);
-        if let Some((as_of, _)) = self.failures.ages(now_ns, failures).filter(|&(_, age)| age >= RETRY_NS).last() {
+        let old = self.failures.ages(now_ns, failures).filter(|&(_, age)| age >= RETRY_NS);
+        let blocking = self.blocking_failures.ages(now_ns, planning.failures_that_block_pending_shards());
+        if let Some((as_of, _)) = old.chain(blocking.filter(|&(_, age)| age >= RETRY_PENDING_NS)).max() {
             return Some(PlacementCommand::Retry { as_of });
         }
         if let Some(command) = self.holds.next(planning.members, now_ns) {

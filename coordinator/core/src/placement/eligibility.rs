@@ -4,7 +4,7 @@ use super::{Member, Members, Planning, Residence, SetRecord, TargetFailure};
 use crate::rules::Rules;
 use ringfleet_abi::SetId;
 use ringfleet_abi::control::{GPU_SETS_MAX, GPU_WORKER_SHARDS_MAX};
-use ringfleet_control::{CordonMode, DeviceChoice, DeviceKind, RefusalCode};
+use ringfleet_control::{CordonMode, DeviceChoice, DeviceKind, RefusalCode, ShardState};
 
 /// Failed migrations in a row after which a device is excluded for a set, until the leader allows a retry.
 const FAILURES_MAX: u32 = 3;
@@ -197,6 +197,13 @@ impl<'a> Planning<'a> {
                 None => self.hold(set, member)?,
             }
         })
+    }
+
+    /// The log indices of the failures that exclude a device for a set that has shards without an owner.
+    pub(super) fn failures_that_block_pending_shards(&self) -> impl Iterator<Item = u64> {
+        let has_pending = |set| self.shards.of(SetId(set)).any(|(_, shard)| shard.state == ShardState::Pending);
+        let failures = self.members.alive().flat_map(|member| &member.placement.failures);
+        failures.filter(move |it| it.count >= FAILURES_MAX && has_pending(it.set)).map(|it| it.index)
     }
 
     /// Whether shards of the set must leave this worker.

@@ -138,6 +138,19 @@ fn a_drain_avoids_a_target_that_is_full_and_tries_it_again_later() {
 }
 
 #[test]
+fn a_shard_without_an_owner_does_not_wait_30_s_for_the_only_device_that_is_left() {
+    let mut fleet = moving(0);
+    fleet.report(2, 1, failed(true));
+    fleet.settle(1);
+    fleet.lose(1);
+    let owned = |fleet: &Fleet| fleet.cluster.state.shards().all(|(_, shard)| shard.owner.is_some());
+    fleet.settle(0);
+    assert!(!owned(&fleet), "n2 is still excluded");
+    fleet.settle(1);
+    assert!(owned(&fleet));
+}
+
+#[test]
 fn nodes_that_stop_together_learn_that_there_is_no_target() {
     let mut fleet = Fleet::of(vec![devices(&[1]); 2]);
     fleet.apply("a", 4, "");
