@@ -54,6 +54,8 @@ pub struct Balancer {
     image_bytes: BTreeMap<u64, u64>,
     failures: Timers<u64>,
     blocking_failures: Timers<u64>,
+    /// Set only in tests, by `as_released`.
+    ignores_pending: bool,
     holds: HoldTimers,
     capacity: Timers<u64>,
     measurements: Measurements,
@@ -62,6 +64,12 @@ pub struct Balancer {
 }
 
 impl Balancer {
+    /// Proposes what 0.2.0 would, so that a seed generates the commands whose effects that release has recorded.
+    #[cfg(test)]
+    pub(crate) fn as_released() -> Self {
+        Self { ignores_pending: true, ..Self::default() }
+    }
+
     /// Extends the timeout of a migration whose source has captured an image of this size.
     pub fn captured(&mut self, id: u64, bytes: u64) {
         self.image_bytes.insert(id, bytes);
@@ -98,7 +106,8 @@ impl Balancer {
         let failures =
             planning.members.alive().flat_map(|member| &member.placement.failures).map(|failure| failure.index);
         let old = self.failures.ages(now_ns, failures).filter(|&(_, age)| age >= RETRY_NS);
-        let blocking = self.blocking_failures.ages(now_ns, planning.failures_that_block_pending_shards());
+        let blocking = planning.failures_that_block_pending_shards().filter(|_| !self.ignores_pending);
+        let blocking = self.blocking_failures.ages(now_ns, blocking);
         if let Some((as_of, _)) = old.chain(blocking.filter(|&(_, age)| age >= RETRY_PENDING_NS)).max() {
             return Some(PlacementCommand::Retry { as_of });
         }

@@ -133,7 +133,8 @@ impl History {
             (_, true) => [250, 600, u64::MAX, u64::MAX],
             (_, false) => [0, 0, u64::MAX, u64::MAX],
         };
-        let (balancer, scheduler, is_current) = Default::default();
+        let balancer = Balancer::as_released();
+        let (scheduler, is_current) = Default::default();
         let (rng, checkpoint, last) = (Rng(seed), None, None);
         let mut history = Self { replica, rng, upgrades, balancer, scheduler, now_ns: 0, checkpoint, last, is_current };
         history.run(CommandBody::InitCluster { cluster: "test".into(), lease_ms: 3000 });
