@@ -5,7 +5,8 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::rngs::{StdRng, SysRng};
+use rand::{Rng, SeedableRng};
 
 /// A source of random bytes.
 pub trait Random: Send + Sync + Debug {
@@ -25,7 +26,8 @@ impl SeededRandom {
 
     /// Seeded by the operating system, for real processes.
     pub fn from_os() -> Self {
-        Self(Mutex::new(rand::make_rng()))
+        // `rand::make_rng` may seed from the thread's generator, which a forked process shares with its parent.
+        Self(Mutex::new(StdRng::try_from_rng(&mut SysRng).expect("the operating system supplies random bytes")))
     }
 }
 
