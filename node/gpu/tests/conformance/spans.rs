@@ -170,10 +170,11 @@ fn a_hot_actors_traced_messages_are_recorded() {
     }
 }
 
-/// More than any device buffers (C9).
+/// The streams leave 19 MB of records on one worker, which is more than any device buffers (C9). A device process buffers the most:
+/// 8 MiB in the worker, and up to 8 MiB that the process had taken from the worker when its ring of statuses became full.
 #[test]
 fn records_that_nobody_takes_are_counted_as_lost_but_those_of_provenance_wait() {
-    let (left, blob) = (6000, Blob { words: [1; 64] });
+    let (left, blob) = (12_000, Blob { words: [1; 64] });
     for mut rig in rigs_with(CpuDeviceConfig::DEFAULT) {
         let set = rig.deploy("test.scribe", EIGHT, 2, 8);
         let streams = set.tell_each(&[0, 1, 2], &Stream { to: 3, left: left / 3 });
