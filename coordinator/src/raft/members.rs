@@ -435,3 +435,20 @@ fn changing(error: RaftError<Types, ClientWriteError<Types>>) -> ChangeError {
         _ => ChangeError::Unknown,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::Vote;
+    use openraft::errors::UncommittedLeaderLog;
+    use openraft::vote::RaftLeaderId;
+
+    /// Clients try again after `Unavailable`, and give up after `Refused`.
+    #[test]
+    fn a_change_that_a_new_leader_cannot_make_yet_may_be_tried_again() {
+        let leader_log_id = LogId::new(Vote::new_committed(3, 7).leader_id.to_committed(), 5);
+        let early = ChangeMembershipError::from(UncommittedLeaderLog { committed: None, leader_log_id });
+        let error = changing(RaftError::APIError(ClientWriteError::ChangeMembershipError(early)));
+        assert!(matches!(error, ChangeError::Unavailable(_)), "{error:?}");
+    }
+}
