@@ -38,10 +38,12 @@ done
 if [[ -n "${RINGFLEET_TEST_OLDEST_PYTHON:-}" ]]; then
     mapfile -t lowest < <(grep -E '^(pandas|polars|sql) = ' pyproject.toml | grep -oE '[a-z]+>=[0-9.]+' | sed 's/>=/==/' | sort -u)
     "$RINGFLEET_TEST_OLDEST_PYTHON" -m venv "$scratch/lowest"
+    # DataSketches has no build for Python 3.14, so the comparison with it runs here.
     "$scratch/lowest/bin/pip" install --quiet --disable-pip-version-check --no-compile "$scratch"/*.whl "${lowest[@]}" \
-        lightgbm ml_dtypes mpmath pytest scikit-learn xgboost-cpu
+        datasketches lightgbm ml_dtypes mpmath pytest scikit-learn xgboost-cpu
     "$scratch/lowest/bin/python" -m pytest -p no:cacheprovider \
-        tests/test_{ask_table,client,exact_values,features,frames,history,jobs,key_paths,keys,producers,tables,values,whole}.py
+        tests/test_{ask_table,client,exact_values,features,frames,history,jobs,key_paths,keys,producers,tables,values,whole}.py \
+        tests/test_summaries.py::test_errors_are_like_those_of_apache_datasketches
 fi
 if [[ -n "${RINGFLEET_TEST_NEWEST_PYTHON:-}" ]]; then
     "$RINGFLEET_TEST_NEWEST_PYTHON" -m venv "$scratch/newest"

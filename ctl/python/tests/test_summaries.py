@@ -3,6 +3,7 @@
 import math
 import os
 import random
+import sys
 
 import numpy as np
 import pandas as pd
@@ -127,6 +128,7 @@ def rms(errors):
     return math.sqrt(np.mean(np.square(errors)))
 
 
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="`.ci/run --full python` runs it on the oldest Python")
 def test_errors_are_like_those_of_apache_datasketches():
     import datasketches
 
