@@ -160,11 +160,43 @@ impl Pipeline {
         // The next kills must meet a pipeline that works, not one that is still down from these.
         let has_moved = async || Ok(client.topic(ALERTS, PATIENCE).await?.end > end);
         self.rig.cluster.until("further alerts", has_moved).await?;
-        self.process().until("in", |it| it["state"] == "running").await.map(drop)
+        self.process().until("in", |it| it["state"] == "running").await?;
+        // An account fails on a transaction that is repeated or out of order. Later rounds would push the cause out of the logs.
+        let failures = self.rig.cluster.dead_lettered("handler_failed").await?;
+        if failures > 0 {
+            self.check_input(ledger, (round + 1) * ledger.transactions.len() / rounds)?;
+        }
+        ensure!(
+            failures == 0,
+            "{failures} accounts have failed, although Kafka has each transaction once and in order"
+        );
+        Ok(())
+    }
+
+    /// Kafka must have the first `count` transactions once and in order. Otherwise wrong results are not the cluster's fault.
+    fn check_input(&self, ledger: &Ledger, count: usize) -> Result<()> {
+        let mut stored = vec![Vec::new(); PARTITIONS as usize];
+        for record in self.broker.read(&self.input, PARTITIONS)? {
+            let value: Value = serde_json::from_slice(record.payload().context("a value")?)?;
+            stored[record.partition() as usize].push(value["seq"].as_u64().context("a number")?);
+        }
+        for (partition, stored) in (0..).zip(stored) {
+            let numbered = (1..).zip(&ledger.transactions[..count]);
+            let own = numbered.filter(|(_, transaction)| transaction.account() as i32 % PARTITIONS == partition);
+            let sent = Vec::from_iter(own.map(|(seq, _)| seq));
+            let offset = sent.iter().zip(&stored).take_while(|(sent, stored)| sent == stored).count();
+            let (sent, stored) = (sent.get(offset), stored.get(offset));
+            ensure!(
+                sent == stored,
+                "the test's input is wrong: record {offset} of partition {partition} is transaction {stored:?}, not {sent:?}"
+            );
+        }
+        Ok(())
     }
 
     /// Waits for the end of the input, checks that the sinks agree, and returns their alerts, sorted.
     async fn alerts(&self, ledger: &Ledger) -> Result<Vec<Alert>> {
+        self.check_input(ledger, ledger.transactions.len())?;
         let (expected, cluster) = (serial::results(ledger), &self.rig.cluster);
         let (keys, session) =
             (Vec::from_iter(expected.accounts.keys().map(|&it| u64::from(it))), cluster.session().await?);
@@ -290,6 +322,22 @@ fn txmon_alerts_once_through_50_kills_of_each_kind() {
 #[ignore = "full tier: pipeline"]
 fn txmon_without_a_journal_reads_kafka_again_through_10_kills_of_each_kind() {
     run(async |env| survive(&env, "snapshot", 10).await);
+}
+
+#[test]
+#[ignore = "full tier: pipeline"]
+fn contrast_a_transaction_that_kafka_has_twice_is_blamed_on_the_input() {
+    run(async |env| {
+        let (ledger, pipeline) = (ledger()?, Pipeline::start(&env, "journal", 1).await?);
+        let (pieces, count) = (1000, ledger.transactions.len() / 1000);
+        for is_repeated in [false, true] {
+            pipeline.produce(&ledger, 0, pieces)?;
+            pipeline.broker.flush()?;
+            assert_eq!(pipeline.check_input(&ledger, count).is_err(), is_repeated);
+        }
+        let has_failed = async || Ok(pipeline.rig.cluster.dead_lettered("handler_failed").await? > 0);
+        pipeline.rig.cluster.until("an account to fail", has_failed).await
+    });
 }
 
 #[test]
