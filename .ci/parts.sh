@@ -27,7 +27,8 @@ lacks() {
 # inputs_of PART: sets `inputs` to the Git pathspecs of the files that can change the part's outcome. When in doubt, list more.
 inputs_of() {
     local cargo=(Cargo.toml Cargo.lock clippy.toml .cargo)
-    local rust=("${cargo[@]}" kernels node coordinator ctl tests ':!tests/peers' ':!tests/device/results' ':!tests/sim/results')
+    # The connectors' tests are a program of their own. Only `pipeline` runs it, and that part depends on every file.
+    local rust=("${cargo[@]}" kernels node coordinator ctl tests ':!tests/peers' ':!tests/device/results' ':!tests/sim/results' ':!tests/tests/pipeline')
     local native=("${rust[@]}" ':!ctl/python' ':!ctl/console')
     # The simulator has CPU devices only, and starts no process.
     local not_simulated=(':!kernels/device' ':!node/gpu/tests' ':!ctl/apps' ':!ctl/bench' ':!tests/tests' ':!tests/src')
