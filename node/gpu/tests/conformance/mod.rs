@@ -214,6 +214,8 @@ fn a_long_message_is_acknowledged_rejected_and_refused_as_a_whole() {
 fn a_broken_or_refused_message_among_many_long_ones_leaves_the_others_in_order() {
     for mut rig in rigs_with(CpuDeviceConfig::DEFAULT) {
         let set = rig.deploy("test.scribe", KeySpace::Hashed, 1, 1);
+        // A GPU refuses a new key only if the shard was full before the batch.
+        rig.run(&set.tell(1, &Mark { number: 1 }), 1);
         let mut slots = Vec::from_iter((0..60).flat_map(|number| set.tell(1 + u64::from(number == 45), &note(number))));
         slots[41] = set.tell(1, &Blob { words: [9; 64] })[14];
         let base = rig.pushed;
@@ -223,7 +225,8 @@ fn a_broken_or_refused_message_among_many_long_ones_leaves_the_others_in_order()
             [(Verdict::BadMessage, 40), (Verdict::BadMessage, 41), (Verdict::ShardFull, 90)]
         );
         let handled = (0..60).filter(|number| ![20, 45].contains(number));
-        assert_eq!(rig.digests(set), [(1, digest(handled.flat_map(|number| [number, 7])))].into());
+        let words = [1].into_iter().chain(handled.flat_map(|number| [number, 7]));
+        assert_eq!(rig.digests(set), [(1, digest(words))].into());
     }
 }
 
