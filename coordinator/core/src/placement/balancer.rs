@@ -26,7 +26,7 @@ const PHASE_TIMEOUT_NS: u64 = 60 * SECOND_NS;
 const TIMEOUT_NS_PER_BYTE: u64 = 60;
 /// How long a device that failed to take a set is avoided.
 const RETRY_NS: u64 = 30 * SECOND_NS;
-/// How long such a device is avoided while shards of that set have no owner (C10).
+/// How long a device is avoided after failed moves, while shards of that set have no owner (C10).
 const RETRY_PENDING_NS: u64 = SECOND_NS / 2;
 
 /// When each of some conditions was first seen.

@@ -8,6 +8,8 @@ use ringfleet_control::{CordonMode, DeviceChoice, DeviceKind, RefusalCode, Shard
 
 /// Failed migrations in a row after which a device is excluded for a set, until the leader allows a retry.
 const FAILURES_MAX: u32 = 3;
+/// The reason that is stored when a device declines a shard that was placed on it. Any other reason is that of a failed move.
+pub(super) const DECLINED: &str = "it is out of memory or cannot run the actor type";
 
 /// What keeps a shard from a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,11 +201,14 @@ impl<'a> Planning<'a> {
         })
     }
 
-    /// The log indices of the failures that exclude a device for a set that has shards without an owner.
+    /// The log indices of the failed moves that exclude a device for a set that has shards without an owner.
+    ///
+    /// A declined shard does not count. Other nodes need time to join before its node is asked again, as the last resort.
     pub(super) fn failures_that_block_pending_shards(&self) -> impl Iterator<Item = u64> {
         let has_pending = |set| self.shards.of(SetId(set)).any(|(_, shard)| shard.state == ShardState::Pending);
         let failures = self.members.alive().flat_map(|member| &member.placement.failures);
-        failures.filter(move |it| it.count >= FAILURES_MAX && has_pending(it.set)).map(|it| it.index)
+        let excluding = failures.filter(|it| it.count >= FAILURES_MAX && it.reason != DECLINED);
+        excluding.filter(move |it| has_pending(it.set)).map(|it| it.index)
     }
 
     /// Whether shards of the set must leave this worker.

@@ -1,5 +1,6 @@
 //! The commands that change placement. A refused one changes nothing.
 
+use super::eligibility::DECLINED;
 use super::inventory::Inventory;
 use super::{
     Context, Event, Member, Move, NodePlacement, Obstacle, Placement, PlacementCommand, Planning, Residence, SetRecord,
@@ -127,8 +128,7 @@ impl Placement {
             let owner =
                 self.shards.get(shard).filter(|record| record.epoch == failed.epoch).and_then(|record| record.owner);
             if let Some(owner) = owner.filter(|owner| owner.incarnation == incarnation) {
-                let reason = "it is out of memory or cannot run the actor type";
-                self.members.note_failure(cx.index, owner, shard.set, reason, true);
+                self.members.note_failure(cx.index, owner, shard.set, DECLINED, true);
                 let cause = format!("device {}/{} could not take a shard", self.members[owner.node].name, owner.device);
                 cx.tell_group(&self.sets[shard.set.0], Event::ShardFailed { cause });
                 self.vacate(shard, cx);

@@ -62,6 +62,19 @@ fn a_shard_that_its_device_cannot_take_is_placed_elsewhere() {
     }
 }
 
+/// A node that is offered a declined shard again fills nearly all its memory, and each offer restarts a recovery.
+#[test]
+fn a_shard_that_the_only_device_has_declined_is_offered_again_after_30_s() {
+    let mut fleet = Fleet::of([devices(&[1])]);
+    fleet.apply("a", 2, "");
+    let shards = vec![Released { set: 1, index: 0, epoch: 1 }];
+    fleet.run(PlacementCommand::ShardsFailed { incarnation: fleet.incarnation(1), shards });
+    for (seconds, held) in [(1, 1), (28, 1), (1, 2)] {
+        fleet.settle(seconds);
+        assert_eq!(fleet.spread("a"), [held]);
+    }
+}
+
 #[test]
 fn packed_sets_take_a_node_each_and_a_colocated_set_follows_shard_by_shard() {
     let mut fleet = Fleet::of(vec![devices(&[2]); 3]);
