@@ -559,7 +559,7 @@ fn clients_of_a_crowded_gpu_wait_and_its_actors_lose_nothing() {
         device.poll_egress(&mut out);
         assert!(began.elapsed() < wait(), "C9: clients are not served: {:?}", device.total());
     }
-    while device.total().ingress_done < pushed || device.total().in_flight() != 0 {
+    while device.total().ingress_in < pushed || device.total().in_flight() != 0 {
         device.poll_egress(&mut out);
         assert!(began.elapsed() < 4 * wait(), "{pushed} pushed: {:?}", device.total());
     }
@@ -613,7 +613,7 @@ fn timers_of_a_crowded_gpu_leave_room_for_what_they_make_actors_send() {
         (0..ACTORS).map(|actor| message(0, TICKERS, actor, kind("Tick"), Flags::NONE, &body)).collect();
     let mut out = [Envelope::default(); 256];
     let (mut pushed, began) = (0, Instant::now());
-    while pushed < ticks.len() || device.total().ingress_done < ACTORS || device.total().in_flight() != 0 {
+    while pushed < ticks.len() || device.total().ingress_in < ACTORS || device.total().in_flight() != 0 {
         pushed += device.push_ingress(&ticks[pushed..]);
         device.poll_egress(&mut out);
         assert!(began.elapsed() < 4 * wait(), "{pushed} pushed: {:?}", device.total());

@@ -33,9 +33,7 @@ fn configure(rig: &mut Rig, set: Set, expire_after_ms: u64, is_recovering: bool)
 
 /// Pushes messages that may be refused, and returns the verdicts.
 fn offer(rig: &mut Rig, slots: &[Envelope]) -> Vec<Envelope> {
-    rig.push(slots);
-    let pushed = rig.pushed;
-    rig.counts("the messages", |total| (total.ingress_done, total.in_flight()) == (pushed, 0));
+    rig.push_until(slots, "the messages", |total| total.in_flight() == 0);
     rig.egress()
 }
 

@@ -59,9 +59,7 @@ fn post_lap(rig: &mut Rig, set: Set, lap: u64) -> States {
         let by = [0, 2].get((number >> 16) as usize % 50).copied().unwrap_or(1);
         slots.extend(set.tell(key, &Post { number, by }));
     }
-    rig.push(&slots);
-    let pushed = rig.pushed;
-    rig.counts("the posts", |total| (total.ingress_done, total.in_flight()) == (pushed, 0));
+    rig.push_until(&slots, "the posts", |total| total.in_flight() == 0);
 
     let mut states = States::new();
     for index in 0..set.shards {

@@ -176,13 +176,23 @@ impl Rig {
         self.until(what, |rig| Some(rig.device.total()).is_some_and(|it| holds(&it) && it.in_flight() == it.resting()));
     }
 
+    /// Pushes, and waits until the counters include these slots and say that. `ingress_done` alone does not show that they do,
+    /// because a device process reports it ahead of its other counters.
+    pub fn push_until(&mut self, slots: &[Envelope], what: &str, holds: impl Fn(&WorkerCounters) -> bool) {
+        let taken = |total: &WorkerCounters| total.ingress_in + total.refused;
+        let wanted =
+            taken(&self.device.total()) + slots.iter().filter(|slot| slot.as_gate_marker().is_none()).count() as u64;
+        self.push(slots);
+        let pushed = self.pushed;
+        self.counts(what, |total| holds(total) && total.ingress_done == pushed && taken(total) >= wanted);
+    }
+
     /// Pushes, waits until the counters show so many more handled slots and nothing in flight but timers, and returns what came out.
     pub fn run(&mut self, slots: &[Envelope], handled: u64) -> Vec<Envelope> {
-        let (handled, pushed) = (self.device.total().handled + handled, self.pushed + slots.len() as u64);
-        self.push(slots);
-        self.counts(&format!("{handled} handled slots"), |total| {
+        let handled = self.device.total().handled + handled;
+        self.push_until(slots, &format!("{handled} handled slots"), |total| {
             assert!(total.handled <= handled, "{total:?}");
-            (total.ingress_done, total.handled, total.in_flight()) == (pushed, handled, total.timers_now.into())
+            (total.handled, total.in_flight()) == (handled, total.timers_now.into())
         });
         self.egress()
     }
