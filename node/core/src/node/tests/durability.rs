@@ -447,6 +447,8 @@ fn a_shadow_has_the_messages_between_workers_and_no_route_changes_for_it() {
         let mut net = Net::new(seed, Shape { nodes: 1, ..Shape::SMALL }, Faults::NONE);
         net.nodes[0].proto.set_shadows(true);
         let mut net = net.with_group(&SETS, Durability::Snapshot);
+        // A single node can finish the first checkpoint before the client has a view.
+        net.run_until(|net| net.clients[0].views.is_empty());
         (0..100).for_each(|_| assert!(net.tell(0, 100, false)));
         net.run_until(|net| net.clients[0].handled == 100);
         net.begin_cut();
