@@ -11,8 +11,13 @@ use crate::trunks::TrunkStats;
 const ROOMY: Shape = Shape { slots: 256, pending: 4096, ..Shape::SMALL };
 
 fn with_trunks(seed: u64, shape: Shape) -> Net {
+    with_trunks_after(seed, shape, |_| {})
+}
+
+fn with_trunks_after(seed: u64, shape: Shape, prepare: impl FnOnce(&mut Net)) -> Net {
     let mut net = Net::new(seed, shape, Faults::NONE);
     net.set_trunks(true);
+    prepare(&mut net);
     // Channels that meet a shard before it opens stay out for a while.
     load(&mut net, 1_500, 25);
     net
@@ -33,7 +38,7 @@ fn wait(net: &mut Net, ms: u64) {
 #[test]
 fn in_steady_state_messages_travel_in_trunks_and_an_idle_trunk_ends() {
     for seed in seeds(2) {
-        let mut net = with_trunks(seed, Shape { session_idle_ms: 400, ..ROOMY });
+        let mut net = with_trunks_after(seed, Shape { session_idle_ms: 400, ..ROOMY }, Net::await_links);
         let retries = |net: &Net| net.clients.iter().map(|client| client.busy).sum::<u64>();
         let retried = retries(&net);
         let arrived = |net: &Net| net.sum(|ledger| ledger.client_in + ledger.node_in);
