@@ -176,8 +176,8 @@ impl Rig {
         self.until(what, |rig| Some(rig.device.total()).is_some_and(|it| holds(&it) && it.in_flight() == it.resting()));
     }
 
-    /// Pushes, and waits until the counters include these slots and say that. `ingress_done` alone does not show that they do,
-    /// because a device process reports it ahead of its other counters.
+    /// Pushes, and waits until the counters include these slots and satisfy `holds`. A wait for `ingress_done` alone could end on
+    /// an old copy of the other counters, because a device process reports `ingress_done` ahead of them.
     pub fn push_until(&mut self, slots: &[Envelope], what: &str, holds: impl Fn(&WorkerCounters) -> bool) {
         let taken = |total: &WorkerCounters| total.ingress_in + total.refused;
         let wanted =

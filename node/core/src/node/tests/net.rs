@@ -653,13 +653,6 @@ impl Net {
         }
     }
 
-    /// Steps until every two nodes have a link. Some dials fail even without faults, and the backoff can then take seconds.
-    pub fn await_links(&mut self) {
-        let pairs = self.nodes.len() * (self.nodes.len() - 1) / 2;
-        let is_between_nodes = |wire: &&Wire| !wire.cut && matches!(wire.ends[0], End::Node(_));
-        self.run_until(|net| net.wires.iter().filter(is_between_nodes).count() == pairs);
-    }
-
     fn connect(&mut self, from: End, node: usize) {
         let wire = self.wires.len();
         let later = u64::MAX;

@@ -3,7 +3,7 @@
 use ringfleet_abi::{ActorId, SetId};
 use ringfleet_proto::now::NS_PER_MS;
 
-use super::net::{Faults, Net, STEP_NS, Shape, shard_of};
+use super::net::{End, Faults, Net, STEP_NS, Shape, shard_of};
 use super::scenarios::{load, seeds};
 use crate::limits::TRUNK_LAG_MS_MAX;
 use crate::trunks::TrunkStats;
@@ -23,6 +23,14 @@ fn with_trunks_after(seed: u64, shape: Shape, prepare: impl FnOnce(&mut Net)) ->
     net
 }
 
+/// Steps until every two nodes have a link. Some dials fail even without faults, and the backoff can then take seconds.
+fn await_links(net: &mut Net) {
+    net.run_until(|net| {
+        let wires = Vec::from_iter((0..net.nodes.len()).map(|node| net.wires_of(End::Node(node))));
+        (0..wires.len()).all(|one| (0..one).all(|other| wires[one].iter().any(|wire| wires[other].contains(wire))))
+    });
+}
+
 /// The sum of all nodes' trunk counters since the last call.
 fn stats(net: &mut Net) -> TrunkStats {
     net.nodes.iter_mut().map(|node| node.proto.take_run_stats().trunks).fold(TrunkStats::default(), |sum, it| {
@@ -38,7 +46,7 @@ fn wait(net: &mut Net, ms: u64) {
 #[test]
 fn in_steady_state_messages_travel_in_trunks_and_an_idle_trunk_ends() {
     for seed in seeds(2) {
-        let mut net = with_trunks_after(seed, Shape { session_idle_ms: 400, ..ROOMY }, Net::await_links);
+        let mut net = with_trunks_after(seed, Shape { session_idle_ms: 400, ..ROOMY }, await_links);
         let retries = |net: &Net| net.clients.iter().map(|client| client.busy).sum::<u64>();
         let retried = retries(&net);
         let arrived = |net: &Net| net.sum(|ledger| ledger.client_in + ledger.node_in);
