@@ -67,7 +67,11 @@ fn in_steady_state_messages_travel_in_trunks_and_an_idle_trunk_ends() {
 fn in_steady_state_only_the_readers_of_links_divide_rows_among_workers() {
     let has_divided = |net: &mut Net| net.nodes.iter_mut().fold(false, |any, it| it.proto.trunks.has_divided() | any);
     for seed in seeds(2) {
-        let mut net = with_trunks(seed, ROOMY);
+        // Only the first runs of a trunk come undivided. They must be long enough to have rows for several workers.
+        let mut net = with_trunks_after(seed, ROOMY, |net| {
+            await_links(net);
+            load(net, 200, 100);
+        });
         assert!(has_divided(&mut net), "seed {seed}: a reader has no table at first");
         stats(&mut net);
         load(&mut net, 1_000, 50);
@@ -115,7 +119,10 @@ fn devices_that_are_about_equally_late_stay_in_the_trunk() {
 fn a_migration_detaches_only_the_channels_of_its_shard() {
     for seed in seeds(3) {
         let mut net = with_trunks(seed, ROOMY);
-        let (before, shard) = (stats(&mut net), net.view.shards[0]);
+        // The channels to a node's only shard join no trunk.
+        let has_company = |node| net.view.shards.iter().filter(|it| it.node == node).count() > 1;
+        let shard = *net.view.shards.iter().find(|it| has_company(it.node)).unwrap();
+        let before = stats(&mut net);
         net.begin_move(shard.shard_id(), shard.node as usize % 3, 0);
         load(&mut net, 1_000, 50);
         let senders = (net.clients.len() + net.nodes.len() - 1) as u64;
