@@ -9,7 +9,7 @@ use crate::error::{Result, refuse};
 pub(super) type Members = [(&'static str, &'static str)];
 
 /// The newest releases whose source these lists and the readers follow. LightGBM's files tell only the version of their format.
-pub(super) const XGBOOST_NEWEST: [usize; 2] = [3, 4];
+pub(super) const XGBOOST_NEWEST: [usize; 2] = [3, 5];
 pub(super) const SKLEARN_NEWEST: [usize; 2] = [1, 10];
 
 /// Since release 1.0.
@@ -22,7 +22,7 @@ pub(super) const XGBOOST: &Members = &[
     ("model", "cats gbtree_model_param iteration_indptr tree_info trees weight_drop"),
     ("gbtree_model_param", "num_parallel_tree num_trees size_leaf_vector"),
     ("cats", "enc feature_segments sorted_idx"),
-    ("enc", "offsets type values"),
+    ("enc", "offsets type utf8_bytes values"),
     (
         "trees",
         "base_weights categories categories_nodes categories_segments categories_sizes default_left id leaf_child_counts \

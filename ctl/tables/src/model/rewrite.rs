@@ -20,7 +20,10 @@ pub(super) fn apply(model: &mut Trained, inputs: &[Input], cuts: &[Cuts], width:
         for mut tree in std::mem::take(&mut sum.trees) {
             tree = tree.rewritten(count, |node, _| Ok(narrowed(node, cuts)))?;
             if let Some(marker) = marker {
-                tree = tree.rewritten(count, |node, more| Ok(with_marker(node, marker, more)))?;
+                tree = tree.rewritten(count, |node, more| match node {
+                    Node::Split { feature, .. } if features[feature].ignores_marker => Ok(node),
+                    _ => Ok(with_marker(node, marker, more)),
+                })?;
             }
             tree = tree.rewritten(count, |node, more| {
                 let Node::Split { feature, .. } = node else { return Ok(node) };

@@ -66,6 +66,8 @@ pub(super) struct Feature {
     pub categories: Vec<String>,
     /// Whether the library takes a plain number for a category's value, and not for its code.
     pub takes_values: bool,
+    /// Whether only NaN is missing in this feature, so that a code may equal the model's marker of missing values.
+    pub ignores_marker: bool,
     /// How many categories there are, and how their joined names begin, if that is all the file tells for sure.
     pub garbled: Option<(usize, Vec<u8>)>,
     /// The distance between its extremes in training.

@@ -67,9 +67,13 @@ pub(super) fn read(document: &Value, options: &ModelOptions) -> Result<Trained> 
         added.map_err(|error| error.at(format_args!("tree {at}")))?;
     }
 
+    let parameters = wrapper.as_str().and_then(|it| ringfleet_records::json::parse_exact::<Value>(it).ok());
+    let is_classifier = parameters.as_ref().is_some_and(|it| it["_estimator_type"] == "classifier");
+    // Since release 3.5, a classifier's `predict_proba` turns a raw logit into a probability.
+    let adds_sigmoid = is_classifier && objective == "binary:logitraw" && release >= [3, 5, 0];
+    let link = if adds_sigmoid { Link::Each(Activation::Sigmoid) } else { link };
     let mut trained = Trained::of_trees(&format!("XGBoost {objective}"), features, sums, link)?;
     // Wrappers wrote their parameters up to release 1, and the Python package adds this one.
-    let parameters = wrapper.as_str().and_then(|it| ringfleet_records::json::parse_exact::<Value>(it).ok());
     trained.missing = parameters.and_then(|it| float(&it["missing"]));
     if best.is_some() {
         trained.description +=
@@ -105,8 +109,10 @@ fn features(learner: &Value, model: &Value, release: Release) -> Result<Vec<Feat
             feature.categories = numeric_categories(stored)?;
             continue;
         }
+        // Since release 3.5, the bytes of the names are in `utf8_bytes`.
+        let bytes_member = if stored["utf8_bytes"].is_null() { "values" } else { "utf8_bytes" };
         let (offsets, bytes) =
-            (list(stored, "offsets", index)?, list(stored, "values", |it| Some(it.as_i64()? as u8))?);
+            (list(stored, "offsets", index)?, list(stored, bytes_member, |it| Some(it.as_i64()? as u8))?);
         let name = |ends: &[usize]| String::from_utf8(bytes.get(ends[0]..ends[1])?.to_vec()).ok();
         let names: Option<Vec<String>> = offsets.windows(2).map(name).collect();
         match names {
@@ -115,6 +121,9 @@ fn features(learner: &Value, model: &Value, release: Release) -> Result<Vec<Feat
             None if bytes.is_ascii() => refuse!("its categories are cut short"),
             _ => feature.garbled = Some((offsets.len().saturating_sub(1), bytes)),
         }
+    }
+    for feature in &mut features {
+        feature.ignores_marker = release >= [3, 5, 0] && !feature.categories.is_empty();
     }
     Ok(features)
 }
@@ -156,10 +165,12 @@ fn bases(parameters: &Value, objective: &str, link: Link, release: Release) -> R
         refuse!("it has {} base scores for {outputs} outputs", scores.len());
     }
     let logit = |score: f32| -(1.0 / score - 1.0).ln();
+    let has_floor = release >= [3, 5, 0] && matches!(objective, "count:poisson" | "reg:tweedie" | "survival:cox");
     let base = |score: &f32| match link {
         Link::Each(Activation::Sigmoid) if release >= [3, 2, 0] => logit(score.clamp(1e-6, 1.0 - 1e-6)),
         Link::Each(Activation::Sigmoid) => logit(*score),
         _ if objective == "binary:logitraw" && ([1, 0, 0]..[1, 3, 1]).contains(&release) => logit(*score),
+        Link::Each(Activation::Exp) if has_floor => score.max(1e-6).ln(),
         Link::Each(Activation::Exp) => score.ln(),
         _ => *score,
     };

@@ -5,13 +5,13 @@ use ringfleet_control::tables::{TableSchema, TableShape};
 use super::{assert_refused, fixture, path};
 use crate::{Error, ImportedModel, ModelCheck, ModelOptions, import_declared, import_model};
 
-/// Imports a model of `fixtures/newest/` for a handler that has its own order of cities, and compares it with the library's predictions.
-fn checked(bytes: &[u8], name: &str, outputs: usize) -> Result<ImportedModel, Error> {
+/// Imports a model for a handler that has its own order of cities, and compares it with the library's predictions in the folder's rows.
+fn checked(bytes: &[u8], folder: &str, name: &str, outputs: usize) -> Result<ImportedModel, Error> {
     let cities: &[&str] = &["Zürich", "None", "Köln", "Bern", "東京"];
     let features = [("price", None), ("city", Some(cities)), ("port", Some(&[][..]))];
     let schema =
         TableSchema::new("t".to_owned(), 0, TableShape::Model { features: 3 }).declaring(features.into_iter(), outputs);
-    let mut check = ModelCheck::file(path("newest/rows.csv"));
+    let mut check = ModelCheck::file(path(&format!("{folder}/rows.csv")));
     check.predictions = (0..outputs).map(|at| format!("{name} {at}")).collect();
     import_declared(bytes, &schema, &ModelOptions { check: Some(check), ..ModelOptions::default().missing(f32::NAN) })
 }
@@ -28,18 +28,46 @@ fn import(bytes: &[u8], features: usize) -> Result<ImportedModel, Error> {
 
 #[test]
 fn models_of_the_newest_libraries_give_their_predictions() {
-    for (name, outputs) in [
-        ("categories.ubj", 1),
-        ("dart-vectors.json", 2),
-        ("expectile.json", 1),
-        ("rare.json", 1),
-        ("sklearn-sets.json", 1),
-        ("sklearn-hashes.json", 1),
+    for (folder, name, outputs) in [
+        ("xgboost-3.4", "categories.ubj", 1),
+        ("newest", "categories.ubj", 1),
+        ("newest", "dart-vectors.json", 2),
+        ("newest", "expectile.json", 1),
+        ("newest", "rare.json", 1),
+        ("newest", "rare-poisson.json", 1),
+        ("newest", "rare-tweedie.json", 1),
+        ("newest", "rare-cox.json", 1),
+        ("newest", "rare-gamma.json", 1),
+        ("newest", "raw-classifier.json", 1),
+        ("newest", "raw-regressor.json", 1),
+        ("newest", "sklearn-sets.json", 1),
+        ("newest", "sklearn-hashes.json", 1),
     ] {
-        let model = checked(&fixture(&format!("newest/{name}")), name, outputs);
-        let model = model.unwrap_or_else(|error| panic!("{name}: {error}"));
-        assert_eq!((model.checked_rows(), model.warnings()), (30, &[][..]), "{name}");
+        let model = checked(&fixture(&format!("{folder}/{name}")), folder, name, outputs);
+        let model = model.unwrap_or_else(|error| panic!("{folder}/{name}: {error}"));
+        assert_eq!((model.checked_rows(), model.warnings()), (30, &[][..]), "{folder}/{name}");
     }
+}
+
+#[test]
+fn the_marker_of_missing_values_spares_categories_since_release_3_5() {
+    for (folder, is_spared) in [("xgboost-3.4", false), ("newest", true)] {
+        let bytes = fixture(&format!("{folder}/categories.ubj"));
+        let score = |marker: f32, row: [f32; 3]| {
+            import_model(&bytes, 3, &ModelOptions::default().missing(marker)).unwrap().score(&row)
+        };
+        for city in [0.0, 1.0, 2.0, 3.0, 4.0] {
+            let expected = score(f32::NAN, [7.5, if is_spared { city } else { f32::NAN }, f32::NAN]);
+            assert_eq!(score(city, [7.5, city, f32::NAN]), expected, "{folder}: city {city}");
+        }
+        assert_eq!(score(0.25, [0.25, 1.0, 2.0]), score(f32::NAN, [f32::NAN, 1.0, 2.0]), "{folder}: price");
+    }
+}
+
+#[test]
+fn a_tiny_base_score_of_a_count_is_raised_since_release_3_5() {
+    let score = |release| import(&edited("newest/rare-poisson.json", "[3,5,", release), 3).unwrap().score(&[0.0; 3]);
+    assert!((score("[3,5,") / score("[3,4,") - 1e-6 / 1e-9).abs() < 0.1);
 }
 
 #[test]
@@ -64,12 +92,12 @@ fn a_raw_logit_starts_from_a_probability_before_release_1_3_1() {
 #[test]
 fn a_later_release_is_warned_of_until_rows_have_checked_it() {
     for (name, from, to, words) in [
-        ("expectile.json", "\"version\":[3,4,", "\"version\":[3,99,", "it is from XGBoost 3.99"),
+        ("expectile.json", "\"version\":[3,5,", "\"version\":[3,99,", "it is from XGBoost 3.99"),
         ("sklearn-sets.json", "\"release\": [1,", "\"release\": [9,", "it is from scikit-learn 9.10"),
     ] {
         let later = edited(&format!("newest/{name}"), from, to);
         assert!(import(&later, 3).unwrap().warnings().concat().contains(words), "{name}");
-        assert_eq!(checked(&later, name, 1).unwrap().warnings(), [""; 0]);
+        assert_eq!(checked(&later, "newest", name, 1).unwrap().warnings(), [""; 0]);
     }
 }
 

@@ -160,10 +160,11 @@ def _lightgbm(model: Any) -> bytes:
 def _xgboost_wrapper(model: Any) -> bytes:
     sklearn_json.check_methods(model, "xgboost")
     booster = model.get_booster().copy()
+    parameters = {"missing": "nan" if model.missing is None else str(float(model.missing))}
+    if hasattr(model, "predict_proba") and model.objective == "binary:logitraw":
+        parameters["_estimator_type"] = "classifier"
     # As in the wrapper's own file, this attribute says that predictions end at the best round.
-    booster.set_attr(
-        scikit_learn=json.dumps({"missing": "nan" if model.missing is None else str(float(model.missing))})
-    )
+    booster.set_attr(scikit_learn=json.dumps(parameters))
     return bytes(booster.save_raw("ubj"))
 
 
