@@ -95,7 +95,7 @@ def xgboost_options(case: Case, method: str, has_categories: bool) -> dict[str, 
         "max_cat_to_onehot": case.pick(1, 6),
         "gamma": case.pick(0, 2),
         "early_stopping_rounds": case.pick(None, 1),
-        "base_score": case.pick(None, None, 0.2, 1e-9 if case.task in ("binary", "positive") else 3),
+        "base_score": case.pick(None, None, 0.2, 1e-9 if case.task == "binary" else 3),
         "lambdarank_unbiased": case.pick(True, False),
         "grow_policy": case.pick("depthwise", "lossguide"),
     }

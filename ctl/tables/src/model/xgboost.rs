@@ -73,7 +73,7 @@ pub(super) fn read(document: &Value, options: &ModelOptions) -> Result<Trained> 
     let adds_sigmoid = is_classifier && objective == "binary:logitraw" && release >= [3, 5, 0];
     let link = if adds_sigmoid { Link::Each(Activation::Sigmoid) } else { link };
     let mut trained = Trained::of_trees(&format!("XGBoost {objective}"), features, sums, link)?;
-    // Wrappers wrote their parameters up to release 1, and the Python package adds this one.
+    // XGBoost's wrappers store `missing` only up to release 1. Ringfleet's Python package adds it for later releases.
     trained.missing = parameters.and_then(|it| float(&it["missing"]));
     if best.is_some() {
         trained.description +=

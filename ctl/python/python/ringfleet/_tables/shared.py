@@ -162,8 +162,9 @@ def _xgboost_wrapper(model: Any) -> bytes:
     booster = model.get_booster().copy()
     parameters = {"missing": "nan" if model.missing is None else str(float(model.missing))}
     if hasattr(model, "predict_proba") and model.objective == "binary:logitraw":
+        # The reader needs the wrapper's kind, because only a classifier turns a raw logit into a probability.
         parameters["_estimator_type"] = "classifier"
-    # As in the wrapper's own file, this attribute says that predictions end at the best round.
+    # As in the wrapper's own file, the attribute `scikit_learn` says that predictions end at the best round.
     booster.set_attr(scikit_learn=json.dumps(parameters))
     return bytes(booster.save_raw("ubj"))
 
